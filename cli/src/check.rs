@@ -6,6 +6,7 @@
 
 mod bridge;
 mod opt_in;
+mod summary;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +19,9 @@ use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
 pub(crate) use self::bridge::InstallationState;
-use self::opt_in::OptIn;
+use self::summary::{CauseGroup, OptIn, Section};
+pub(crate) use self::summary::{Detail, Summary};
 use crate::output::{abridged, by_namespace, counted};
-use crate::table::table;
-use crate::terminal::{Colour, TextStyle, printable, wrap, wrap_with};
 use crate::unread::{UnreadResource, UnreadResources};
 
 /// The limit for the causes in one section of the summary, and for the assumptions in its notes. The limit applies neither with
@@ -30,11 +30,6 @@ const MOST_CAUSES: usize = 8;
 /// If more workloads than this may block a drain with their PDBs, all for one cause, the summary names only their namespaces.
 /// With `-o wide`, it still names each workload.
 const MAX_MAY_BLOCK_NAMES: usize = 3;
-/// The prefix of each continuation line of a finding. A finding can contain text that tenants wrote, which without the prefix
-/// could pass for a remedy or a command.
-const CONTINUATION_PREFIX: &str = "... ";
-/// The prefix of each continuation line of a note at the end of the summary.
-const HANGING_INDENT: &str = "  ";
 /// Each outcome with its label in the table and the title of its section.
 const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
     (
@@ -86,50 +81,6 @@ pub(crate) struct Forecast {
     /// If the input is a dump, the kinds that `check` expects in it, but of which it has no object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent_kinds: Option<Vec<&'static str>>,
-}
-
-/// How much a summary says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Detail {
-    /// Like `Brief`, but without the state of the installation, and without the sections on outcomes that Drydock prevents.
-    /// Printed before a rollout starts.
-    Rollout,
-    /// About one screen.
-    Brief,
-    /// The findings of each workload, in detail.
-    Wide,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Summary {
-    heading: String,
-    /// The titles of the table's columns of numbers.
-    columns: Vec<&'static str>,
-    /// The table of counts. Each row has a label, and a number of workloads for each column.
-    rows: Vec<Vec<String>>,
-    sections: Vec<Section>,
-    notes: Vec<String>,
-    opt_in: Option<OptIn>,
-}
-
-#[derive(Debug, Serialize)]
-struct Section {
-    title: String,
-    outcome: UpgradeOutcome,
-    groups: Vec<CauseGroup>,
-    advice: Vec<String>,
-}
-
-/// The workloads with one cause.
-#[derive(Debug, Serialize)]
-struct CauseGroup {
-    cause: String,
-    names: String,
-    remedy: Option<&'static str>,
-    /// The messages for `-o wide`, each with its suggested command.
-    #[serde(skip)]
-    details: Vec<(String, Option<String>)>,
 }
 
 type WorkloadFinding<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
@@ -618,73 +569,6 @@ fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
             )
         });
     lines.collect()
-}
-
-impl Summary {
-    pub(crate) fn render(&self, columns: usize, colour: Colour) -> String {
-        let mut lines = wrap(&self.heading, columns);
-        let counts = table(&[&[""], self.columns.as_slice()].concat(), &self.rows);
-        lines.push(format!("\n{}", counts.trim_end()));
-        for section in &self.sections {
-            let meaning = match section.outcome {
-                UpgradeOutcome::Blocks | UpgradeOutcome::Down => TextStyle::Bad,
-                UpgradeOutcome::MayBlock | UpgradeOutcome::MayGoDown => TextStyle::Warning,
-                UpgradeOutcome::Unharmed => TextStyle::Heading,
-            };
-            lines.push(format!("\n{}", colour.paint(meaning, &section.title)));
-            for group in &section.groups {
-                if group.details.is_empty() {
-                    lines.extend(indented(
-                        &format!("{}: {}", group.cause, group.names),
-                        2,
-                        CONTINUATION_PREFIX,
-                        columns,
-                    ));
-                } else {
-                    lines.extend(indented(&group.cause, 2, CONTINUATION_PREFIX, columns));
-                }
-                for (message, command) in &group.details {
-                    lines.extend(indented(message, 4, CONTINUATION_PREFIX, columns));
-                    lines.extend(
-                        command
-                            .iter()
-                            .map(|command| format!("      {}", printable(command))),
-                    );
-                }
-                lines.extend(
-                    group
-                        .remedy
-                        .iter()
-                        .flat_map(|text| indented(text, 4, "", columns)),
-                );
-            }
-            lines.extend(
-                section
-                    .advice
-                    .iter()
-                    .flat_map(|text| indented(text, 2, "", columns)),
-            );
-        }
-        if !self.notes.is_empty() {
-            lines.push(String::new());
-            lines.extend(
-                self.notes
-                    .iter()
-                    .flat_map(|note| indented(note, 0, HANGING_INDENT, columns)),
-            );
-        }
-        lines.extend(
-            self.opt_in
-                .iter()
-                .flat_map(|opt_in| opt_in.lines(columns, colour)),
-        );
-        lines.join("\n") + "\n"
-    }
-}
-
-fn indented(text: &str, indent: usize, prefix: &str, columns: usize) -> Vec<String> {
-    let lines = wrap_with(text, columns.saturating_sub(indent), prefix).into_iter();
-    lines.map(|line| format!("{:indent$}{line}", "")).collect()
 }
 
 #[cfg(test)]

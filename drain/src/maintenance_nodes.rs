@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::agent::NODE_UID_ANNOTATION;
-use crate::rollout::NodeSelection;
+use crate::nodes::NodeSelection;
 
 /// The hostname label. Its value is often the node's name, but need not be.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";

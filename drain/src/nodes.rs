@@ -1,7 +1,10 @@
 //! Node labels, annotations and taints that matter to drains and NodeRollouts. The *eviction bridge* is our eviction webhook.
 
-use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL};
+use drydock_client::nodemaintenance::{
+    EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL, NodeSelector,
+};
 use drydock_machinery::node_release::is_excluded;
+use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
@@ -12,6 +15,27 @@ pub const BRIDGED_DRAIN_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/
 /// The label that keeps Drydock's controller pods off a node that another program drains. A label is needed because those pods
 /// tolerate the cordon, and a node affinity cannot select on `spec.unschedulable`.
 pub const CORDONED_LABEL: &str = "evictionrequest.coordination.k8s.io/cordoned";
+
+/// A compiled node selector. One that is missing or invalid selects no node.
+#[derive(Debug, Clone, Default)]
+pub struct NodeSelection(NodeMatcher);
+
+impl NodeSelection {
+    /// Compiles the selector.
+    #[must_use]
+    pub fn of(selector: Option<&NodeSelector>) -> Self {
+        let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
+        Self(matcher.unwrap_or_default())
+    }
+
+    /// Whether the selector matches the node. As in a NodeMaintenance's selector, the labels that Drydock sets on a node during a
+    /// drain are ignored.
+    #[must_use]
+    pub fn contains(&self, node: &Node) -> bool {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        self.0.matches(name, |key| selectable_label(node, key))
+    }
+}
 
 /// Whether the node is cordoned.
 #[must_use]

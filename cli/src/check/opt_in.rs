@@ -1,22 +1,14 @@
 //! The end of the summary of `check`: the commands that opt workloads in to surges, and what running one means.
 
 use drydock_drain::preflight::check::WorkloadPrediction;
-use serde::Serialize;
 
-use super::{Detail, InstallationState, indented};
+use super::bridge::InstallationState;
+use super::summary::{Detail, OptIn};
 use crate::output::counted;
-use crate::terminal::{Colour, TextStyle, printable};
+use crate::terminal::printable;
 
 /// How many commands are printed without `-o wide`.
 const MAX_COMMANDS: usize = 50;
-
-#[derive(Debug, Serialize)]
-pub(super) struct OptIn {
-    title: String,
-    sentences: Vec<String>,
-    /// Those for the workloads with the worst outcome come first.
-    commands: Vec<String>,
-}
 
 impl OptIn {
     /// `None` if no workload is proposed.
@@ -59,18 +51,5 @@ impl OptIn {
             sentences,
             commands: commands.map(|(_, command)| printable(command)).collect(),
         })
-    }
-
-    /// The commands are never wrapped, so that they can be pasted.
-    pub(super) fn lines(&self, columns: usize, colour: Colour) -> Vec<String> {
-        let mut lines = vec![format!("\n{}", colour.paint(TextStyle::Good, &self.title))];
-        lines.extend(
-            self.sentences
-                .iter()
-                .flat_map(|text| indented(text, 2, "", columns)),
-        );
-        lines.push(String::new());
-        lines.extend(self.commands.iter().map(|command| format!("  {command}")));
-        lines
     }
 }

@@ -23,7 +23,7 @@ pub use own_nodes::OwnNodes;
 pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};
 pub use postponed::{LastPods, PostponedNodes, is_stateful, waits_for_busy_pods};
 pub use state::{
-    NodeSelection, condition, entries, has_failed_before, holds_slot, is_complete, is_deleting, is_finished,
-    is_restored, is_retried, node_to_verify, until,
+    condition, entries, has_failed_before, holds_slot, is_complete, is_deleting, is_finished, is_restored,
+    is_retried, node_to_verify, until,
 };
 pub use trigger::TriggerRecord;

@@ -14,10 +14,9 @@ use super::activity::{NodeActivity, UnavailableReason};
 use super::node_metadata::RolloutNodeMetadata;
 use super::own_nodes::OwnNodes;
 use super::postponed::PostponedNodes;
-use super::state::{
-    NodeSelection, entries, holds_slot, is_finished, is_retried, name_of, node_to_verify, until,
-};
+use super::state::{entries, holds_slot, is_finished, is_retried, name_of, node_to_verify, until};
 use super::trigger::TriggerRecord;
+use crate::nodes::NodeSelection;
 
 /// The labels that mark a control plane node. The dedicated etcd nodes of k3s and RKE2 have only the role `etcd`, and RKE spells
 /// its role `controlplane`.

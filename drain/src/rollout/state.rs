@@ -1,36 +1,14 @@
-//! Helpers that read the spec and status of a NodeRollout ("rollout"), and match its node selector.
+//! Helpers that read the spec and status of a NodeRollout ("rollout").
 //!
 //! A rollout drains each node, runs its *action* there (a Job, a reboot, or the work of an external program), and verifies the
 //! node.
 
-use drydock_client::nodemaintenance::{NodeSelector, RESTORED_ANNOTATION};
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
     CLEANING_UP, COMPLETE, NodeReason, NodeRollout, Phase, RolloutNode, Until,
 };
-use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-
-/// A compiled node selector. One that is missing or invalid selects no node.
-#[derive(Debug, Clone, Default)]
-pub struct NodeSelection(NodeMatcher);
-
-impl NodeSelection {
-    /// Compiles the selector.
-    #[must_use]
-    pub fn of(selector: Option<&NodeSelector>) -> Self {
-        let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
-        Self(matcher.unwrap_or_default())
-    }
-
-    /// Whether the selector matches the node. As in a NodeMaintenance's selector, the labels that Drydock sets on a node during a
-    /// drain are ignored.
-    #[must_use]
-    pub fn contains(&self, node: &Node) -> bool {
-        self.0
-            .matches(name_of(node), |key| crate::nodes::selectable_label(node, key))
-    }
-}
 
 pub(super) fn name_of(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::{NodeRollout, Phase, Retry};
-use drydock_drain::rollout::{NodeSelection, entries, is_retried};
+use drydock_drain::nodes::NodeSelection;
+use drydock_drain::rollout::{entries, is_retried};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;

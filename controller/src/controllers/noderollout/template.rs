@@ -9,16 +9,14 @@ use drydock_machinery::rollout::mutable_options;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
-use super::model::Write;
-
 /// The annotation of a new maintenance; `None` if the template sets none of the fields.
 pub(super) fn annotation(rollout: &NodeRollout) -> Option<(String, String)> {
     let options = mutable_options(&rollout.spec.template);
     (!options.is_empty()).then(|| (TEMPLATE_ANNOTATION.to_owned(), Value::Object(options).to_string()))
 }
 
-/// The write that brings the template's changes to this maintenance, if there are any.
-pub(super) fn update(rollout: &NodeRollout, child: &NodeMaintenance) -> Option<Write> {
+/// The merge patch that brings the template's changes to this maintenance, if there are any.
+pub(super) fn update(rollout: &NodeRollout, child: &NodeMaintenance) -> Option<Value> {
     let options = mutable_options(&rollout.spec.template);
     let recorded = child.annotations().get(TEMPLATE_ANNOTATION);
     let recorded: Map<String, Value> = recorded
@@ -31,10 +29,7 @@ pub(super) fn update(rollout: &NodeRollout, child: &NodeMaintenance) -> Option<W
         .collect();
     (!changes.is_empty()).then(|| {
         let annotations = json!({TEMPLATE_ANNOTATION: annotation(rollout).map(|(_, record)| record)});
-        Write::ChangeOptions {
-            name: child.name_any(),
-            patch: json!({"metadata": {"uid": child.uid(), "annotations": annotations}, "spec": changes}),
-        }
+        json!({"metadata": {"uid": child.uid(), "annotations": annotations}, "spec": changes})
     })
 }
 
@@ -58,9 +53,7 @@ mod tests {
         }));
         assert!(update(&rollout(&first), &child).is_none());
         let second = json!({"emptyDirPods": "Evict", "busyPodTimeoutSeconds": 60});
-        let Some(Write::ChangeOptions { patch, .. }) = update(&rollout(&second), &child) else {
-            panic!("no write");
-        };
+        let patch = update(&rollout(&second), &child).unwrap();
         assert_eq!(
             patch["spec"],
             json!({"unmanagedPods": null, "emptyDirPods": "Evict"})

@@ -64,7 +64,7 @@ async fn a_mark_holds_neither_a_pod_that_cannot_start_nor_one_that_a_hook_waits_
     let wait =
         json!({"when": "pod.metadata.name == 'awaited'", "wait": {"until": "'done' in pod.metadata.labels"}});
     app.install(hook(DB, wait)).await?;
-    let preflight = format!("preflight {node} -o wide");
+    let preflight = format!("preflight {node} -o wide --unmanaged-pods=evict");
     let prediction = plugin.ok(&preflight).await?;
     ensure!(!prediction.contains("is marked with"), "{prediction}");
     let exempt = app.run(marked("exempt").label("app", DB)).await?;

@@ -59,7 +59,12 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     }
     if !is_restored(rollout) {
         let active = attempt.child.filter(|child| is_wanted && !is_ended(child));
-        writes.extend(active.and_then(|child| template::update(rollout, child)));
+        writes.extend(active.and_then(|child| {
+            Some(Write::ChangeOptions {
+                name: name_of(child).to_owned(),
+                patch: template::update(rollout, child)?,
+            })
+        }));
         let write = match entry.phase {
             Phase::Acting => action(&attempt),
             // Withdraw the reboot request, so that the node agent stops trying to reboot the failed node.
