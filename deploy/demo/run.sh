@@ -155,12 +155,13 @@ report() {
 }
 bold() { if [[ -t 1 && -z ${NO_COLOR:-} ]]; then printf '\033[1m%s\033[0m\n' "$*"; else echo "$*"; fi; }
 heading() { echo; bold "$*"; }
-# Runs a command, and prints it with its output. Of the advice of explain, the alternatives are left out, and of a drain its hints.
+# Runs a command, and prints it with its output. To fit two screens, it leaves out alternative advice, hints and heartbeats.
 # A patch is too long for one line, so it is continued with a backslash and can still be pasted. The indentation also makes two sentences too long.
 show() {
   echo "  \$ kubectl $*"
   kubectl "$@" 2>&1 |
     sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see how workloads/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
+    sed -e '/is draining already$/d' -e '/^ *heartbeat /d' -e '/^A workload that opts in/d' -e '/^Slowest to evict/d' |
     sed -e 's/^/    /' -e 's/^\( *\)\(Since [^.]*\.\) /\1\2\n\1/' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
     sed -e '/ Nothing recreates the$/{N;s/ \(Nothing recreates the\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
 }

@@ -93,6 +93,7 @@ async fn a_drain_continues_after_both_processes_are_killed() -> Result<()> {
 
     let mut maintenance = idle_maintenance("replace-disk", "node-a");
     maintenance["spec"]["stage"] = json!("Drain");
+    maintenance["spec"]["unmanagedPods"] = json!("Evict");
     maintenance["spec"]["reason"] = json!("a disk is to be replaced");
     let path = format!("{ROOT}/nodemaintenances");
     caller.post(&path, &maintenance).await?.expect(201)?;
