@@ -98,7 +98,15 @@ impl Prediction {
                 return None;
             }
             let found = self.outcome(scene, &format!("{}/{}", app.kind.to_lowercase(), app.name));
-            let harm = harms.get(&app.name).copied();
+            // Without the bridge, it predicts Drydock's own drain, which evicts such a pod only with the consent that the test gives.
+            let is_protected = app.kind == "Pod"
+                && drainer == Drainer::Drydock
+                && self.report["installation"] == "Installed";
+            let harm = if is_protected {
+                Some(Harm::Blocks)
+            } else {
+                harms.get(&app.name).copied()
+            };
             // Where replicas meet, and who gets the room, is the scheduler's choice.
             let may_be_vague = app.replicas > 1
                 || app.quirk == Quirk::Competes

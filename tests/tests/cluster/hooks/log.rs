@@ -41,9 +41,11 @@ async fn each_cordon_block_surge_and_eviction_is_one_line() -> Result<()> {
         .await?
         .remove(0);
     let node = app.node("a");
-    app.run(pod("bare").on(&node)).await?;
+    let bare = app.run(pod("bare").on(&node)).await?;
     let drain = maintenance("logged", &[&node]).spec(json!({"unmanagedPods": "Block"}));
     let drain = path_of(&app.create(drain).await?);
+    logs(&cluster, &fields("bare", &node, "logged"), &["Blocked"]).await?;
+    app.delete(&path_of(&bare)).await?;
     let steps = ["SurgeStarted", "SurgeEnded", "Evicted", "PodDeleted"];
     logs(
         &cluster,
@@ -51,7 +53,6 @@ async fn each_cordon_block_surge_and_eviction_is_one_line() -> Result<()> {
         &steps,
     )
     .await?;
-    logs(&cluster, &fields("bare", &node, "logged"), &["Blocked"]).await?;
     let (of_node, steps) = (
         fields("", &node, "logged"),
         ["MaintenanceStarted", "CordonRestored", "MaintenanceEnded"],

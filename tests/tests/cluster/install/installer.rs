@@ -19,8 +19,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fixture::{
-    Api, BarePlane, Build as _, ROOT, TIMEOUT, eviction_request, idle_maintenance, is_cordoned, maintenance,
-    node, page, path, path_of, pdb, pod, text, texts, workload,
+    Api, BarePlane, Build as _, GUARD, ROOT, TIMEOUT, eviction_request, idle_maintenance, is_cordoned,
+    maintenance, node, page, path, path_of, pdb, pod, text, texts, workload,
 };
 use crate::hooks::http::{answer, http_hook};
 
@@ -211,12 +211,13 @@ impl Installation<'_> {
         self.apply(slice).await.map(drop)
     }
 
-    /// Starts a drain that a PDB blocks, of a pod that a user has also requested. Returns the path of the request.
+    /// Starts a drain that an interceptor and a PDB delay, of a pod that a user has also requested. Returns the path of the request.
     async fn start_drain(&self) -> Result<String> {
         self.add_node(node("worker")).await?;
         self.create(pdb("app", "minAvailable", 1).namespace("default"))
             .await?;
-        self.create(pod("app").namespace("default")).await?;
+        self.create(pod("app").namespace("default").intercepted_by(GUARD))
+            .await?;
         let uid = text(&self.becomes(POD, "Ready").await?["metadata"]["uid"])?;
         let request = self.create(eviction_request("default", "app", &uid)).await?;
         self.create(maintenance("kernel", &["worker"])).await?;

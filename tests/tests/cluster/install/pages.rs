@@ -6,7 +6,9 @@ use drydock_tests::cluster::{ControlPlane, Drydock, Part, Server};
 use drydock_tests::manual;
 use serde_json::{Value, json};
 
-use crate::fixture::{BarePlane, Build as _, Cluster, Shell, TIMEOUT, is_true, node, page, pod, requests_of};
+use crate::fixture::{
+    BarePlane, Build as _, Cluster, Shell, TIMEOUT, is_true, node, object, page, pod, requests_of,
+};
 
 #[tokio::test]
 async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
@@ -63,11 +65,15 @@ async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
             .namespace(namespace)
             .unscheduled()
     };
+    // A drain evicts only pods with a controller.
+    let owner = cluster
+        .create(object("ConfigMap", "owner").namespace("racks"))
+        .await?;
     for pod in [
         first("cart", "carts").intercepted_by("backup.example.com"),
         first("orders", "orders"),
-        first("web", "racks").on("rack-1"),
-        first("database", "racks").on("rack-2"),
+        first("web", "racks").on("rack-1").owned_by(&owner),
+        first("database", "racks").on("rack-2").owned_by(&owner),
     ] {
         cluster.create(pod).await?;
     }

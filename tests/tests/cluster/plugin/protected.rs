@@ -118,8 +118,8 @@ async fn a_manifest_blocks_until_the_owners_have_prepared_their_pods() -> Result
     let cluster = Cluster::shared().await?;
     let (scope, pods) = node_with_data(&cluster, "protected-manifest").await?;
     let hook = |app: &str, spec: Value| {
-        let selector = json!({"podSelector": {"matchLabels": {"app": app}}});
-        object("EvictionHook", app).spec(selector).spec(spec)
+        let base = json!({"podSelector": {"matchLabels": {"app": app}}, "timeoutSeconds": 600});
+        object("EvictionHook", app).spec(base).spec(spec)
     };
     scope
         .create(hook("db", json!({"group": {"maxUnavailable": 1}})))
@@ -184,7 +184,7 @@ async fn a_rollout_blocks_until_its_template_changes() -> Result<()> {
         .await?;
     scope.gone(&pods[0]).await?;
     holds(&scope, &maintenance, &["ci"], &[path_of(&busy)]).await?;
-    plugin.ok(&format!("{start} --busy-pod-timeout 0 --wait")).await?;
+    plugin.ok(&format!("{start} --busy-pod-timeout 0")).await?;
     scope.gone(&path_of(&busy)).await?;
     scope.remove().await
 }
