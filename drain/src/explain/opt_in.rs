@@ -7,6 +7,7 @@ use drydock_client::reason::Reason;
 
 use super::steps::{Advice, text_only, with_command};
 use super::{Explanation, Facts, PodEvictionState};
+use crate::local_data::{VolumeContent, empty_dir_content};
 use crate::shell;
 use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
 use crate::workloads::{WorkloadSummary, owner};
@@ -19,7 +20,9 @@ pub(super) fn missing(
     skip: &NoSurgeReason,
 ) -> Vec<Advice> {
     let cause = format!("Drydock does not start a replacement before the eviction: {skip}.");
-    let Some(command) = workload.opt_in_command() else {
+    // A replacement would start without that data, and answer beside the pod that has it.
+    let has_data = facts.pod.and_then(empty_dir_content) == Some(VolumeContent::Data);
+    let Some(command) = workload.opt_in_command().filter(|_| !has_data) else {
         return vec![text_only(cause)];
     };
     let text = format!("{cause} If two instances may run at once, opt in. No pod restarts:");

@@ -44,6 +44,21 @@ fn without_a_request_the_opt_in_is_all_that_is_needed() {
 }
 
 #[test]
+fn no_opt_in_is_proposed_for_a_pod_with_emptydir_data() {
+    for (path, present, absent) in [
+        ("/var/lib/postgresql/data", "has not opted in", ANNOTATE),
+        ("/tmp", ANNOTATE, "cancel"),
+    ] {
+        let mut scene = not_opted_in();
+        let spec = scene.pod.as_mut().unwrap().spec.as_mut().unwrap();
+        spec.volumes = typed(json!([{"name": "v", "emptyDir": {}}]));
+        spec.containers =
+            typed(json!([{"name": "main", "volumeMounts": [{"name": "v", "mountPath": path}]}]));
+        scene.says(present, absent);
+    }
+}
+
+#[test]
 fn a_request_has_to_be_replaced_after_the_opt_in() {
     let mut scene = requested(1);
     scene.check("not-opted-in");
