@@ -8,7 +8,6 @@ mod lagging;
 mod pods;
 mod postponed;
 mod quorum;
-mod simulation;
 mod sizes;
 mod starts;
 mod trigger_simulation;

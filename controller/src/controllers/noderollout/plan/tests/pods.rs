@@ -97,10 +97,6 @@ impl World {
         self.deliver(Change { old, new: None });
     }
 
-    pub(super) fn is_pod_ready(&self, name: &str) -> bool {
-        self.pods.get(name).is_some_and(|pod| pod.is_ready())
-    }
-
     /// Pauses the watch of pods, or lets it catch up.
     pub(super) fn hold_pod_watch(&mut self, is_held: bool) -> &mut Self {
         if is_held {
