@@ -1,6 +1,7 @@
 //! NodeRollout: takes a pool of nodes through maintenance a few at a time, with one NodeMaintenance per node.
 
 mod gate;
+mod record;
 mod status;
 mod trigger;
 
@@ -10,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::gate::{GATES_GUARD, Gate, GateObjects, GatePrometheus, GateTime, TRIGGER_GUARD};
+pub use self::record::{ActionResult, FinishedNode, NodeVersions, OutcomeGroup};
 pub use self::status::{
     BlockedReason, Cause, Counts, NodeReason, NodeRolloutStatus, Phase, ReadyAtStart, RolloutNode, Workload,
 };
@@ -44,6 +46,11 @@ pub const REBOOT_ANNOTATION: &str = "noderollout.coordination.k8s.io/reboot";
 pub const FAILED_ANNOTATION: &str = "noderollout.coordination.k8s.io/failed";
 /// The annotation of a rollout's maintenance for whose node `kubectl drydock rollout start --exec` has started its command.
 pub const EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/exec";
+/// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Until then, the value identifies the plugin's process.
+pub const EXEC_SUCCEEDED: &str = "succeeded";
+/// The annotation of a rollout whose action is the command of `kubectl drydock rollout start --exec`. A node of that rollout is
+/// done only if its maintenance reports [`EXEC_SUCCEEDED`].
+pub const USES_EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/uses-exec";
 /// The annotation of a rollout's maintenance that names the node's Job, as `NAMESPACE/NAME`. No drain of the node evicts
 /// the pods of that Job.
 pub const JOB_ANNOTATION: &str = "noderollout.coordination.k8s.io/job";
@@ -65,7 +72,7 @@ pub const MAX_NAME_LENGTH: usize = 63;
 pub const MAX_WINDOWS: usize = 32;
 /// The maximum number of gates.
 pub const MAX_GATES: usize = 16;
-/// The maximum number of nodes in `status.nodes`, `spec.skippedNodes` and `spec.retries`.
+/// The maximum number of nodes in `status.nodes`, `status.finishedNodes`, `spec.skippedNodes` and `spec.retries`.
 pub const MAX_LISTED_NODES: usize = 500;
 /// The maximum length of a node's message, in bytes.
 pub const MAX_NODE_MESSAGE_BYTES: usize = 512;

@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::record::{ActionResult, FinishedNode, NodeVersions, OutcomeGroup};
 use super::trigger::BreakerStatus;
 use crate::string_enum::string_enum;
 
@@ -114,6 +115,12 @@ string_enum! {
         StaticPodNotReady = "StaticPodNotReady",
         /// A systemd inhibitor blocks its reboot, or logind rejects it.
         RebootBlocked = "RebootBlocked",
+        /// It replaced a node that was deleted during its action, and was itself deleted during its action.
+        ReplacementDeleted = "ReplacementDeleted",
+        /// It is gone, because its Node was deleted.
+        NodeDeleted = "NodeDeleted",
+        /// It is gone, because it stopped matching the selector before it started.
+        NotSelected = "NotSelected",
     }
 }
 
@@ -173,6 +180,15 @@ pub struct NodeRolloutStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub still_triggered_nodes: Vec<String>,
+    /// The latest outcome of each of the rollout's nodes that exists and is not in status.nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub outcomes: Vec<OutcomeGroup>,
+    /// The records of the 500 nodes that the rollout has finished with last, the oldest first. There are fewer if the
+    /// status would otherwise exceed 1 MiB.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub finished_nodes: Vec<FinishedNode>,
 }
 
 /// The number of the rollout's nodes in each phase.
@@ -273,10 +289,40 @@ pub struct RolloutNode {
     /// The name of the gate that does not pass, while the node's reason is Gate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub gate: String,
-    /// True if the Node was deleted before the action could have replaced it. A continuous rollout then verifies the
-    /// replacement, and afterwards treats the replacement like any new node of the pool.
+    /// Set by releases before 0.12, and ignored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replacement_needs_action: bool,
+    /// When the node's drain ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub drain_end_time: Option<Time>,
+    /// When the action began: when the Job's first container started, the rollout asked the node agent for the reboot, or the
+    /// plugin claimed the node for its command. Any other external action begins when the node is drained and the quorum
+    /// check has passed. A node is done only if its action has begun and succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub action_start_time: Option<Time>,
+    /// When the action ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub action_end_time: Option<Time>,
+    /// How the action ended: Succeeded, Failed, TimedOut, Canceled, NodeDeleted or Unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub action_result: Option<ActionResult>,
+    /// What the node ran before the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<NodeVersions>,
+    /// What the node, or its replacement, ran after the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<NodeVersions>,
+    /// When the node's maintenance was completed or deleted, if that happened during the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub maintenance_end_time: Option<Time>,
+    /// True if this node of a continuous rollout may replace a node that was deleted during its action. If this node is
+    /// deleted during its action too, it fails, and the rollout stops.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replacement: bool,
 }
 
 /// A workload whose pods a drain evicts.

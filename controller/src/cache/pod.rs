@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::noderollout;
 use drydock_connect::objects::Api;
 use drydock_drain::busy::{self, DoNotEvict};
 use drydock_drain::local_data::VolumeContent;
@@ -148,6 +149,13 @@ impl From<SentPod> for Pod {
             *message = excerpt::cut(message, MAX_MESSAGE_BYTES).into();
         }
         let metadata = metadata.trimmed();
+        if !metadata
+            .labels
+            .iter()
+            .any(|all| all.contains_key(noderollout::UID_LABEL))
+        {
+            status.run_times = None;
+        }
         if pods::is_daemon_set_pod(&metadata) {
             (spec.affinity.required, spec.node_selector) = Default::default();
         }
@@ -366,6 +374,39 @@ pub struct PodStatus {
     pub work: ContainerActivity,
     /// How far it has come, if it runs to completion.
     pub progress: PodProgress,
+    /// When its containers ran. Kept only for the pods of a rollout's Jobs.
+    pub run_times: Option<Box<RunTimes>>,
+}
+
+/// When the containers of a pod ran, by the clock of its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RunTimes {
+    /// The first start of a container.
+    pub first: jiff::Timestamp,
+    /// The last start or end of a container.
+    pub last: jiff::Timestamp,
+}
+
+impl RunTimes {
+    fn of<'a>(states: impl Iterator<Item = &'a ContainerState> + Clone) -> Option<Self> {
+        let times = states.flat_map(|state| {
+            let end = state.terminated.as_ref().filter(|end| end.started_at.is_some());
+            [
+                state.running.as_ref().and_then(|run| run.started_at.as_ref()),
+                end.and_then(|end| end.started_at.as_ref()),
+                end.and_then(|end| end.finished_at.as_ref()),
+            ]
+        });
+        // A container that could not be started has the Unix epoch as its start.
+        let times = times
+            .flatten()
+            .map(|time| time.0)
+            .filter(|time| time.as_second() > 0);
+        Some(Self {
+            first: times.clone().min()?,
+            last: times.max()?,
+        })
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -405,6 +446,7 @@ impl From<SentStatus> for PodStatus {
                 .map(|reason| excerpt::cut(reason, MAX_NAME_BYTES).into()),
             work: ContainerActivity::of(sent.phase.as_deref(), &init, &main),
             progress: PodProgress::of(sent.phase.as_deref(), &init, &main),
+            run_times: RunTimes::of(init.iter().chain(&main).copied()).map(Box::new),
             phase: sent.phase,
             start_time: sent.start_time,
             conditions: sent.conditions,

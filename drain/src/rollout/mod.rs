@@ -5,6 +5,7 @@ pub mod alerts;
 mod blocked;
 mod job_pod;
 pub mod legacy_messages;
+pub mod names;
 mod node_metadata;
 pub mod objects;
 mod own_nodes;
@@ -23,7 +24,7 @@ pub use own_nodes::OwnNodes;
 pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};
 pub use postponed::{LastPods, PostponedNodes, is_stateful, waits_for_busy_pods};
 pub use state::{
-    condition, entries, has_failed_before, holds_slot, is_complete, is_deleting, is_finished, is_restored,
-    is_retried, node_to_verify, until,
+    ExecState, condition, entries, has_failed_before, has_had_action, holds_slot, is_complete, is_deleting,
+    is_finished, is_restored, is_retried, node_to_verify, until, uses_exec,
 };
 pub use trigger::TriggerRecord;

@@ -3,9 +3,10 @@
 //! A rollout drains each node, runs its *action* there (a Job, a reboot, or the work of an external program), and verifies the
 //! node.
 
-use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
+use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED_ANNOTATION};
 use drydock_client::noderollout::{
-    CLEANING_UP, COMPLETE, NodeReason, NodeRollout, Phase, RolloutNode, Until,
+    ActionResult, CLEANING_UP, COMPLETE, EXEC_ANNOTATION, EXEC_SUCCEEDED, FAILED_ANNOTATION, NodeReason,
+    NodeRollout, Phase, RolloutNode, USES_EXEC_ANNOTATION, Until,
 };
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -58,6 +59,47 @@ pub fn until(rollout: &NodeRollout) -> Option<Until> {
     let action = &rollout.spec.action;
     let until = action.external.as_ref().map(|external| external.until.clone());
     (action.job.is_none() && action.reboot.is_none()).then(|| until.unwrap_or_default())
+}
+
+/// Whether the rollout's action is the command of `kubectl drydock rollout start --exec`.
+#[must_use]
+pub fn uses_exec(rollout: &NodeRollout) -> bool {
+    let mut annotations = rollout.metadata.annotations.iter();
+    annotations.any(|all| all.contains_key(USES_EXEC_ANNOTATION))
+        && until(rollout).is_some_and(|until| until != Until::Drained)
+}
+
+/// How far the command of `rollout start --exec` has come on a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExecState {
+    /// No plugin has claimed the node.
+    Unclaimed,
+    /// A plugin has claimed the node, and has recorded no exit code.
+    Running,
+    /// The command has exited with 0, or a person has said so.
+    Succeeded,
+    /// The command has failed.
+    Failed,
+}
+
+impl ExecState {
+    /// The state that the node's maintenance records.
+    #[must_use]
+    pub fn of(maintenance: &NodeMaintenance) -> Self {
+        let annotation = |key: &str| maintenance.metadata.annotations.as_ref()?.get(key);
+        match annotation(EXEC_ANNOTATION) {
+            None => Self::Unclaimed,
+            Some(_) if annotation(FAILED_ANNOTATION).is_some() => Self::Failed,
+            Some(value) if value == EXEC_SUCCEEDED => Self::Succeeded,
+            Some(_) => Self::Running,
+        }
+    }
+}
+
+/// Whether the node's action has begun and succeeded. No other node becomes done.
+#[must_use]
+pub fn has_had_action(entry: &RolloutNode) -> bool {
+    entry.action_start_time.is_some() && entry.action_result == Some(ActionResult::Succeeded)
 }
 
 /// Whether this entry alone makes its node count against `maxUnavailable`, whatever the Node shows.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::{
-    Cause, MAX_LISTED_NODES, MAX_NODE_MESSAGE_BYTES, NodeRolloutStatus, Phase, RolloutNode,
+    ActionResult, Cause, MAX_LISTED_NODES, MAX_NODE_MESSAGE_BYTES, NodeRolloutStatus, Phase, RolloutNode,
 };
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::names::{dns_subdomain_errors, label_key_errors};
@@ -32,6 +32,7 @@ pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
         errors.extend(negative_error(&path.child("counts").child(name), count));
     }
     errors.extend(node_errors(&status.nodes, &path.child("nodes")));
+    errors.extend(record_errors(status, &path));
     let starts = status.breaker.as_ref().map_or(0, |breaker| breaker.starts.len());
     if starts > MAX_LISTED_NODES {
         let path = path.child("breaker").child("starts");
@@ -68,6 +69,39 @@ fn cause_error(cause: Option<&Cause>, path: &FieldPath) -> Option<FieldError> {
     }
 }
 
+fn phase_error(phase: &Phase, path: &FieldPath) -> Option<FieldError> {
+    matches!(phase, Phase::Other(_)).then(|| FieldError::not_supported(path, phase.as_str(), Phase::KNOWN))
+}
+
+fn result_error(result: Option<&ActionResult>, node: &FieldPath) -> Option<FieldError> {
+    let unknown = result.filter(|result| matches!(result, ActionResult::Other(_)))?;
+    let path = node.child("actionResult");
+    Some(FieldError::not_supported(
+        &path,
+        unknown.as_str(),
+        ActionResult::KNOWN,
+    ))
+}
+
+fn record_errors(status: &NodeRolloutStatus, path: &FieldPath) -> ErrorList {
+    let (finished, list) = (&status.finished_nodes, path.child("finishedNodes"));
+    if finished.len() > MAX_LISTED_NODES {
+        return FieldError::too_many(&list, finished.len(), MAX_LISTED_NODES).into();
+    }
+    let mut errors = ErrorList::new();
+    for (index, node) in finished.iter().enumerate() {
+        let path = list.index(index);
+        errors.extend(name_errors(&node.name, dns_subdomain_errors, &path.child("name")));
+        errors.extend(phase_error(&node.outcome, &path.child("outcome")));
+        errors.extend(result_error(node.action_result.as_ref(), &path));
+    }
+    for (index, group) in status.outcomes.iter().enumerate() {
+        let path = path.child("outcomes").index(index).child("outcome");
+        errors.extend(phase_error(&group.outcome, &path));
+    }
+    errors
+}
+
 fn gate_errors(name: &str, path: &FieldPath) -> ErrorList {
     if name.is_empty() {
         return ErrorList::new();
@@ -89,13 +123,8 @@ fn node_errors(nodes: &[RolloutNode], path: &FieldPath) -> ErrorList {
         if node.uid.is_empty() {
             errors.push(FieldError::required(&path.child("uid"), ""));
         }
-        if let Phase::Other(other) = &node.phase {
-            errors.push(FieldError::not_supported(
-                &path.child("phase"),
-                other.as_str(),
-                Phase::KNOWN,
-            ));
-        }
+        errors.extend(phase_error(&node.phase, &path.child("phase")));
+        errors.extend(result_error(node.action_result.as_ref(), &path));
         errors.extend(cause_error(node.cause.as_ref(), &path.child("cause")));
         errors.extend(gate_errors(&node.gate, &path.child("gate")));
         if node.message.len() > MAX_NODE_MESSAGE_BYTES {

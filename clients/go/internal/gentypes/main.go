@@ -28,11 +28,14 @@ type schema struct {
 
 // typeNames has, by field, the type of its value or of its items, where that is not the field's own name.
 var typeNames = map[string]string{
+	"after":               "NodeVersions",
+	"before":              "NodeVersions",
 	"blockers":            "Blocker",
 	"conditions":          "metav1.Condition",
 	"drainPlan":           "DrainPlanEntry",
 	"drainTargets":        "DrainPlanEntry",
 	"external":            "ExternalAction",
+	"finishedNodes":       "FinishedNode",
 	"gates":               "Gate",
 	"group":               "HookGroup",
 	"http":                "HookHTTP",
@@ -47,6 +50,7 @@ var typeNames = map[string]string{
 	"nodeStatuses":        "NodeStatus",
 	"nodes":               "RolloutNode",
 	"objects":             "GateObjects",
+	"outcomes":            "OutcomeGroup",
 	"pod":                 "PodReference",
 	"podSelector":         "metav1.LabelSelector",
 	"prometheus":          "GatePrometheus",

@@ -29,6 +29,7 @@ use super::model::{
 };
 use super::observe::ObservedCluster;
 use super::reads::{self, NodeReadScope};
+use super::rollout_jobs::RolloutJobs;
 use super::volumes::{Attachments, VolumeCache};
 use crate::cache::context::Context;
 use crate::cache::node_state;
@@ -223,7 +224,8 @@ impl Confirmer {
         // List VolumeAttachments at most once, for all nodes of the round, because the API cannot select them by node.
         // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/storage/volumeattachment/storage/storage.go>
         let mut listed = None;
-        let pods = observed.state.pods.iter().chain(&observed.job_pods);
+        let jobs = RolloutJobs::of(&observed.state.maintenances, &observed.maintenances);
+        let pods = observed.state.pods.iter();
         let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
         let mut reads = Vec::new();
         for (index, name, scope) in due {
@@ -232,7 +234,7 @@ impl Confirmer {
             } else {
                 Ok(Vec::new())
             };
-            let read = self.read_contents(name.clone(), &cached, attached);
+            let read = self.read_contents((index, name.clone()), &cached, &jobs, attached);
             reads.push((index, ReadSubject::Contents(name), Some(scope), read));
         }
         unconfirmed_by_index.extend(self.read_all(reads).await);
@@ -260,14 +262,18 @@ impl Confirmer {
 
     async fn read_contents(
         &self,
-        node: String,
+        (index, node): (usize, String),
         cached: &CachedPods<'_>,
+        jobs: &RolloutJobs<'_>,
         attached: Result<Vec<String>, String>,
     ) -> Result<(), String> {
         let listed = reads::pods_on(&self.context.clients.host, &node).await;
         let pods = listed.map_err(|error| format!("cannot list its pods: {error}"))?;
-        // Compare the labels too, because they decide whether a drain evicts a pod.
-        let mut running = pods.iter().filter(|pod| !pod.is_terminal());
+        // Compare the labels too, because they decide whether a drain evicts a pod. No drain evicts the pod of a rollout's Job,
+        // so the cache need not have that one.
+        let mut running = pods
+            .iter()
+            .filter(|pod| !pod.is_terminal() && !jobs.contains(index, pod));
         if let Some(pod) = running.find(|pod| cached.get(pod.uid()) != Some(&pod.labels())) {
             let (namespace, name) = (pod.namespace(), pod.name());
             return Err(format!(

@@ -53,8 +53,6 @@ pub struct ObservedCluster {
     pub maintenances: Vec<Arc<NodeMaintenance>>,
     /// The objects of `state.nodes`, by the same indexes.
     pub nodes: Vec<Arc<Node>>,
-    /// The pods of the Jobs that NodeRollouts run on these nodes. `state` leaves them out, so that the drain does not evict them.
-    pub job_pods: Vec<PodFacts>,
 }
 
 /// What is planned in one round.
@@ -343,13 +341,9 @@ impl Observer {
                 node.unused_volumes = volumes.unused(volumes.attached_to(&node.name), pods);
             }
             state.evictions.extend(contents.evictions.iter().cloned());
-            for cached in &contents.pods {
-                let pods = if jobs.contains(index, &cached.pod) {
-                    &mut observed.job_pods
-                } else {
-                    &mut state.pods
-                };
-                pods.push(PodFacts {
+            // Leave out the pods of a rollout's Job, so that the drain does not evict them.
+            for cached in contents.pods.iter().filter(|one| !jobs.contains(index, &one.pod)) {
+                state.pods.push(PodFacts {
                     node: index,
                     namespace_deleted: cached.namespace_deleted,
                     pod: cached.facts.clone(),

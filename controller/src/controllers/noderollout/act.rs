@@ -63,6 +63,16 @@ pub(super) async fn execute(
     for rollout in plan.rollouts {
         execute_rollout(context, rollout, &mut executed).await;
     }
+    for (namespace, name) in plan.orphaned_jobs {
+        tracing::info!(
+            namespace,
+            job = name,
+            "withdrawing a Job that no rollout supervises"
+        );
+        if let Err(error) = jobs::delete(&context.clients.host, namespace, name).await {
+            executed.record_error(&error, "a Job that no rollout supervises", name);
+        }
+    }
     let is_patched = |node: &Node| patched.get(name_of(node)) == Some(&node.metadata.resource_version);
     let (done, mut due): (Vec<_>, Vec<_>) = plan.nodes.into_iter().partition(|(node, _)| is_patched(node));
     executed.is_unfinished |= due.len() > MAX_NODE_PATCHES;
@@ -162,9 +172,7 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
             };
             api::delete(&maintenances, name, same).await
         }
-        Write::Reboot { name, patch } | Write::ChangeOptions { name, patch } => {
-            merge_patch(&maintenances, name, patch).await.map(drop)
-        }
+        Write::PatchMaintenance { name, patch } => merge_patch(&maintenances, name, patch).await.map(drop),
         Write::CreateJob(job) => {
             let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
             let jobs: Api<Job> = Api::namespaced(clients.host.clone(), namespace);

@@ -159,6 +159,10 @@ pub fn job(
     let spec = job.spec.get_or_insert_default();
     // Remove the TTL: the rollout has to see the Job's result, and deletes the Job itself afterwards.
     spec.ttl_seconds_after_finished = None;
+    spec.suspend = None;
+    // By default, a Job replaces a pod as soon as that pod is terminating. The rollout leaves a working pod alone, so it could not
+    // withdraw the Job before the second pod starts.
+    spec.pod_replacement_policy = Some("Failed".to_owned());
     let pod = spec.template.spec.get_or_insert_default();
     pod.node_name = Some(node.to_owned());
     // Tolerate every taint, so that a NoExecute taint, such as that of an unready node, does not interrupt the Job.
@@ -171,7 +175,6 @@ pub fn job(
         pod.restart_policy = Some("Never".to_owned());
         spec.backoff_limit = Some(0);
         spec.pod_failure_policy = None;
-        spec.pod_replacement_policy = None;
     }
     job
 }

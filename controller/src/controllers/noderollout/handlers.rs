@@ -1,7 +1,7 @@
 //! Decides which watch events queue a *round* (one reconcile of all rollouts).
 //!
-//! While no rollout is running, a round is queued only for a change of a rollout, or of a node with a rollout's leftover taint or
-//! annotations.
+//! While no rollout is running, a round is queued only for a change of a rollout, of a node with a rollout's leftover taint or
+//! annotations, or of the maintenance or the pod of a rollout's Job.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,8 @@ use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_complete, node_to_
 use k8s_openapi::api::core::v1::Node;
 
 use super::changes::Changes;
-use super::children::name_of;
+use super::children::{name_of, rollout_of};
+use super::job_pods::JobPods;
 use super::workloads::{WorkloadKey, WorkloadPodCounts, key_of, workload_of};
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Cached, drop_bookkeeping};
@@ -109,8 +110,7 @@ impl AwaitedObjects {
             .node_name
             .as_ref()
             .is_some_and(|node| self.nodes.contains(node));
-        let is_of_job = pod.controller_owner().is_some_and(|(kind, _)| kind == "Job");
-        (is_on_node && (pod.is_daemon_set_pod() || pod.is_mirror() || is_of_job))
+        (is_on_node && (pod.is_daemon_set_pod() || pod.is_mirror()))
             || (is_recounted && workload_of(pod).is_some_and(is_awaited))
     }
 }
@@ -136,6 +136,7 @@ pub(super) fn add_handlers(
     registry: &mut Registry,
     queue: &Arc<WorkQueue<()>>,
     pod_counts: &Arc<WorkloadPodCounts>,
+    job_pods: &Arc<JobPods>,
     changes: &Arc<Mutex<Changes>>,
 ) -> Store<NodeRollout> {
     let awaited = Arc::new(Mutex::new(AwaitedObjects::default()));
@@ -168,18 +169,21 @@ pub(super) fn add_handlers(
     registry.informers.maintenances.add_handler({
         let (queue_round, awaited) = shared();
         move |change: &Change<NodeMaintenance>| {
-            if lock(&awaited).is_running && is_relevant_change(change) {
+            let is_child = change.states().any(|one| rollout_of(&**one).is_some());
+            if (is_child || lock(&awaited).is_running) && is_relevant_change(change) {
                 queue_round();
             }
         }
     });
     registry.informers.pods.add_handler({
         let ((queue_round, awaited), pod_counts) = (shared(), Arc::clone(pod_counts));
+        let job_pods = Arc::clone(job_pods);
         move |change: &Change<Pod>| {
             let is_recounted = pod_counts.pod_changed(change);
-            if change
-                .states()
-                .any(|pod| lock(&awaited).is_relevant_pod(pod, is_recounted))
+            if job_pods.pod_changed(change)
+                || change
+                    .states()
+                    .any(|pod| lock(&awaited).is_relevant_pod(pod, is_recounted))
             {
                 queue_round();
             }

@@ -130,6 +130,7 @@ impl Collector for RolloutInfoGauges {
             ];
             states.encode_family(&labels)?.encode_gauge(&1_i64)?;
         }
+        encode_outcomes(&rollouts, &mut encoder)?;
         encode_still_triggered(&rollouts, &mut encoder)?;
         if rollouts.iter().all(|rollout| entries(rollout).is_empty()) {
             return Ok(());
@@ -148,6 +149,33 @@ impl Collector for RolloutInfoGauges {
         }
         Ok(())
     }
+}
+
+fn encode_outcomes(rollouts: &[Arc<NodeRollout>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let (name, help) = (
+        "noderollout_controller_rollout_outcomes",
+        "Nodes of each rollout, by outcome",
+    );
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for rollout in rollouts {
+        let counts = rollout
+            .status
+            .as_ref()
+            .map(|status| status.counts)
+            .unwrap_or_default();
+        for (outcome, count) in [
+            ("Pending", counts.pending),
+            ("Active", counts.active),
+            ("Done", counts.done),
+            ("Failed", counts.failed),
+            ("Skipped", counts.skipped),
+            ("Gone", counts.gone),
+        ] {
+            let labels = [("rollout", name_of(&**rollout)), ("outcome", outcome)];
+            family.encode_family(&labels)?.encode_gauge(&i64::from(count))?;
+        }
+    }
+    Ok(())
 }
 
 fn encode_still_triggered(rollouts: &[Arc<NodeRollout>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -185,7 +213,8 @@ mod tests {
         let blocked = json!({"type": "Blocked", "status": "True", "reason": "Budget", "message": "",
             "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let rollout = typed(json!({"metadata": {"name": "kernel"},
-            "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked], "stillTriggeredNodes": ["n2"]}}));
+            "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked],
+                "counts": {"pending": 2, "active": 1, "done": 3, "failed": 0, "skipped": 4, "gone": 5}, "stillTriggeredNodes": ["n2"]}}));
         let (mut registry, mut text) = (Registry::default(), String::new());
         registry.register_collector(Box::new(RolloutInfoGauges(Store::synced_with(vec![rollout]))));
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
@@ -194,6 +223,12 @@ mod tests {
             samples,
             [
                 r#"noderollout_controller_rollout_state{rollout="kernel",state="Blocked",reason="Budget"} 1"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Pending"} 2"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Active"} 1"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Done"} 3"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Failed"} 0"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Skipped"} 4"#,
+                r#"noderollout_controller_rollout_outcomes{rollout="kernel",outcome="Gone"} 5"#,
                 r#"noderollout_controller_still_triggered_node{rollout="kernel",node="n2"} 1"#,
                 r#"noderollout_controller_rollout_node{rollout="kernel",node="n1",phase="Draining"} 1"#,
             ]

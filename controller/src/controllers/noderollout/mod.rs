@@ -12,6 +12,7 @@ pub mod children;
 pub mod evaluator;
 mod gates;
 mod handlers;
+pub mod job_pods;
 pub mod metrics;
 pub mod model;
 mod node_watch;
@@ -39,6 +40,7 @@ use self::changes::Changes;
 use self::children::uid_of;
 use self::evaluator::TriggerEvaluator;
 use self::gates::ClusterGates;
+use self::job_pods::JobPods;
 use self::model::{Cluster, CompiledGates, LiveReads, NodeDetails};
 use self::node_watch::DoneWrites;
 use self::plan::Planner;
@@ -71,6 +73,7 @@ pub struct Controller {
     context: Arc<Context>,
     pods: Arc<ClusterIndex>,
     workloads: Arc<WorkloadPodCounts>,
+    job_pods: Arc<JobPods>,
     surges: Arc<SurgePredictor>,
     own_pods: OwnPodLookup,
     cluster_gates: ClusterGates,
@@ -112,7 +115,7 @@ impl Controller {
             Err(outcome) => return outcome,
         };
         let is_running = !rollouts.iter().all(is_complete);
-        let own = if is_running {
+        let own = if is_running || !self.job_pods.scopes().is_empty() {
             self.own_pods.read().await
         } else {
             Arc::default()
@@ -137,6 +140,7 @@ impl Controller {
             selectors: &stores.selectors,
             hooks: &stores.hooks,
             workloads: &self.workloads,
+            job_pods: &self.job_pods,
             own: &own,
             watch_failure: stores.nodes.unavailable().or_else(|| stores.pods.unavailable()),
             is_node_cache_current,

@@ -9,7 +9,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout::{Cause, Gate, GateTime, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_client::noderollout::{
+    Cause, Gate, GateTime, NodeRollout, NodeRolloutStatus, NodeVersions, Phase,
+};
 use drydock_drain::reboots::userspace_boot_id;
 use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::node_conditions;
@@ -22,6 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::evaluator::{TriggerEvaluation, TriggerEvaluator};
+use super::job_pods::JobPods;
 use super::surges::SurgePredictor;
 use super::workloads::{WorkloadKey, WorkloadPodCounts};
 use crate::cache::pod::Pod;
@@ -55,6 +58,8 @@ pub struct Cluster<'a> {
     pub hooks: &'a Store<EvictionHook>,
     /// The number of ready and unready pods of each workload.
     pub workloads: &'a WorkloadPodCounts,
+    /// The rollouts whose Jobs have a pod.
+    pub job_pods: &'a JobPods,
     /// Drydock's own pods.
     pub own: &'a OwnPodInventory,
     /// Why the cache of nodes or of pods cannot be trusted, such as a watch that keeps failing; `None` if both can.
@@ -138,6 +143,15 @@ pub enum PodScope {
     InNamespace(String),
 }
 
+/// The Jobs that one rollout has created.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct JobScope {
+    /// The UID of the rollout.
+    pub rollout: String,
+    /// The namespace of the Jobs.
+    pub namespace: String,
+}
+
 /// Something that the planner has to know from the API, and not from a cache.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
@@ -147,8 +161,8 @@ pub enum Read {
     Maintenance(String),
     /// The names of all cordoned nodes.
     Cordoned,
-    /// The Jobs of the rollout of this UID.
-    Jobs(String),
+    /// The Jobs of a rollout.
+    Jobs(JobScope),
     /// The Job template of the rollout of this UID.
     Template(String),
     /// The desired number of replicas of this workload.
@@ -185,8 +199,8 @@ pub struct LiveReads {
     pub maintenances: HashMap<String, Option<NodeMaintenance>>,
     /// The names of the cordoned nodes.
     pub cordoned: Option<Vec<String>>,
-    /// Each rollout's Jobs by the rollout's UID, or why the controller may not list them.
-    pub jobs: HashMap<String, Result<Vec<Job>, String>>,
+    /// Each rollout's Jobs, or why the controller may not list them.
+    pub jobs: HashMap<JobScope, Result<Vec<Job>, String>>,
     /// Each rollout's Job template by the rollout's UID, or why no Job can be created from it.
     pub templates: HashMap<String, Result<JobTemplateSpec, Explanation>>,
     /// The desired replicas of each workload; 0 for a workload that does not exist. `None` if the kind is not supported, or the
@@ -219,6 +233,10 @@ pub struct NodeDetails {
     pub kernel_boot_id: String,
     /// A boot ID that also changes with a soft reboot, if the node agent has seen that reboot.
     pub userspace_boot_id: String,
+    /// The version of its kubelet.
+    pub kubelet_version: String,
+    /// The version of its kernel.
+    pub kernel_version: String,
     /// When the kubelet last reported the condition Ready.
     pub heartbeat: Option<Timestamp>,
     /// When the condition Ready last changed.
@@ -238,6 +256,16 @@ impl NodeDetails {
             &self.kernel_boot_id
         } else {
             &self.userspace_boot_id
+        }
+    }
+
+    /// What the node runs, for the rollout's record.
+    #[must_use]
+    pub fn versions(&self, rollout: &NodeRollout) -> NodeVersions {
+        NodeVersions {
+            boot_id: self.boot_id(rollout).to_owned(),
+            kubelet_version: self.kubelet_version.clone(),
+            kernel_version: self.kernel_version.clone(),
         }
     }
 
@@ -268,12 +296,22 @@ impl NodeDetails {
             version: node.metadata.resource_version.clone(),
             kernel_boot_id: info.map(|info| info.boot_id.clone()).unwrap_or_default(),
             userspace_boot_id: userspace_boot_id(node),
+            kubelet_version: version(info.map(|info| &info.kubelet_version)),
+            kernel_version: version(info.map(|info| &info.kernel_version)),
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
             closed_gates,
             triggers: triggers.evaluate(node, || &*value),
         }
     }
+}
+
+/// A version as a kubelet reports it, cut and cleaned so that no node can make the rollout's status too large.
+fn version(reported: Option<&String>) -> String {
+    const MAX_BYTES: usize = 64;
+    let all = reported.into_iter().flat_map(|text| text.chars());
+    let plain = all.filter(|one| one.is_ascii_graphic() && !matches!(one, '"' | '\\'));
+    plain.take(MAX_BYTES).collect()
 }
 
 /// The planner's result: the reads that it still needs, or the writes to make.
@@ -283,6 +321,9 @@ pub struct Plan<'a> {
     pub reads: BTreeSet<Read>,
     /// The plan for each rollout. The running rollouts come first, from the oldest to the newest.
     pub rollouts: Vec<RolloutPlan<'a>>,
+    /// The namespaces and names of the Jobs to delete, among those of rollouts that have vanished or wait for confirmation after a
+    /// restore.
+    pub orphaned_jobs: Vec<(&'a str, &'a str)>,
     /// Merge patches of nodes, the most urgent first.
     pub nodes: Vec<(&'a Node, Value)>,
     /// The names of the nodes that these patches annotate as done.
@@ -320,15 +361,8 @@ pub enum Write {
         /// Its UID.
         uid: String,
     },
-    /// Sets or removes the annotation on a maintenance that asks the node agent for a reboot.
-    Reboot {
-        /// The name of the maintenance.
-        name: String,
-        /// The merge patch.
-        patch: Value,
-    },
-    /// Copies changes of the rollout's template to a maintenance.
-    ChangeOptions {
+    /// Patches a maintenance: completes it, copies changes of the template, or sets or removes the request for a reboot.
+    PatchMaintenance {
         /// The name of the maintenance.
         name: String,
         /// The merge patch.

@@ -1,8 +1,9 @@
 //! Plans all rollouts together: a pure function of the caches, live (uncached) reads and the time. Start at [`Planner::plan`].
 //!
 //! For each rollout, the module `advance` moves the started nodes through their phases. Then `admit` chooses the waiting nodes to
-//! start, subject to the rollout's `trigger` and its circuit `breaker`. `effects` derives the writes from the new status, and
-//! `report` sets the conditions. Finally `node_metadata` computes the taint and annotations that rollouts keep on nodes.
+//! start, subject to the rollout's `trigger` and its circuit `breaker`. `record` keeps what became of each node, `effects`
+//! derives the writes from the new status, and `report` sets the conditions. Finally `orphans` withdraws the Jobs that no rollout
+//! supervises, and `node_metadata` computes the taint and annotations that rollouts keep on nodes.
 //!
 //! A *round* is one reconcile of all rollouts. A rollout has one *slot* for each node that `maxUnavailable` allows to be out of
 //! service.
@@ -15,13 +16,17 @@
 //!   each maintenance and Job, and the boot ID before each reboot, so repeating a round repeats no action.
 //! - An action begins only on a drained node. The rollout withdraws a Job or a reboot request that could begin on another, and
 //!   keeps the node's slot until it is certain that the action has not begun.
+//! - A node is done only if its entry says that its action has begun and succeeded. Only the module `begin` decides when an action
+//!   has begun.
 //! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
 //! - A done node is dropped from the status, to keep the status small, but only after its Node object is annotated as done or is
 //!   deleted.
 
+mod action;
 mod admit;
 mod advance;
 mod attempt;
+mod begin;
 mod breaker;
 mod budgets;
 mod confirm;
@@ -30,11 +35,14 @@ mod effects;
 mod health;
 mod index;
 mod job;
+mod job_run;
 mod limits;
 mod node_metadata;
+mod orphans;
 mod pass;
 mod queue;
 mod quorum;
+mod record;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -90,6 +98,7 @@ impl<'a> Planner<'a> {
             pass.poll(RESYNC);
             plan.rollouts.push(run(&pass, &mut limits, pool, &mut verified));
         }
+        plan.orphaned_jobs = orphans::jobs_to_withdraw(&pass);
         if pass.requested.borrow().is_empty() {
             plan.nodes = node_metadata::patches(&pass, &verified);
             plan.done = verified.into_keys().collect();
@@ -183,7 +192,11 @@ fn run<'a>(
         .retain(|old| starts.iter().all(|new| new.uid != old.uid));
     status.nodes.extend(starts.iter().cloned());
     plan.events.extend(starts.iter().filter_map(report::event));
-    counts::update(pass.index, pool, &steps, starts, &mut status);
+    let done = counts::update(pass.index, pool, &steps, starts, &mut status);
+    // The record visits every node, so leave it out of a plan that is discarded for its missing reads.
+    if pass.requested.borrow().is_empty() {
+        record::update(pass, pool, &steps, done, &mut status);
+    }
     let opening = admit::next_window(rollout, pass.now).ok().flatten();
     pass.wake(opening);
     status.next_window = opening.map(whole_seconds);

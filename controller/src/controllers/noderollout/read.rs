@@ -107,18 +107,16 @@ impl Reader<'_> {
                 let listed = call(Api::<Node>::all(host.clone()).list_metadata(&cordoned)).await?;
                 found.cordoned = Some(listed.iter().map(ResourceExt::name_any).collect());
             }
-            Read::Jobs(uid) => {
-                if let Some((_, action)) = self.job_action(&uid) {
-                    let jobs: Api<Job> = Api::namespaced(host.clone(), &action.namespace);
-                    let own = ListParams::default().labels(&format!("{UID_LABEL}={uid}"));
-                    let listed = match call(jobs.list(&own)).await {
-                        Err(error) if error.is_forbidden() => {
-                            Err(describe(&error, "Jobs cannot be listed", REMEDY))
-                        }
-                        listed => Ok(listed?.items),
-                    };
-                    found.jobs.insert(uid, listed);
-                }
+            Read::Jobs(scope) => {
+                let jobs: Api<Job> = Api::namespaced(host.clone(), &scope.namespace);
+                let own = ListParams::default().labels(&format!("{UID_LABEL}={}", scope.rollout));
+                let listed = match call(jobs.list(&own)).await {
+                    Err(error) if error.is_forbidden() => {
+                        Err(describe(&error, "Jobs cannot be listed", REMEDY))
+                    }
+                    listed => Ok(listed?.items),
+                };
+                found.jobs.insert(scope, listed);
             }
             Read::Template(uid) => {
                 if let Some((rollout, action)) = self.job_action(&uid) {

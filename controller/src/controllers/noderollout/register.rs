@@ -116,8 +116,8 @@ impl Register for Flags {
         let context = Arc::clone(&registry.context);
         let queue = registry.queue("noderollouts", |()| false);
         let workloads = Arc::default();
-        let changes = Arc::default();
-        let rollouts = add_handlers(registry, &queue, &workloads, &changes);
+        let (job_pods, changes) = (Arc::default(), Arc::default());
+        let rollouts = add_handlers(registry, &queue, &workloads, &job_pods, &changes);
         context.metrics.of::<RolloutMetrics>();
         context
             .metrics
@@ -135,6 +135,7 @@ impl Register for Flags {
             memory: std::sync::Mutex::default(),
             cluster_gates: ClusterGates::new(self.sources().unwrap_or_default()),
             workloads,
+            job_pods,
             changes,
             context,
         };

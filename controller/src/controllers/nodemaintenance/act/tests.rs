@@ -81,7 +81,6 @@ fn drain_of_one_node() -> (ObservedCluster, Stores) {
         nodes: vec![Arc::new(typed(
             json!({"metadata": {"name": "one", "resourceVersion": "3"}}),
         ))],
-        job_pods: Vec::new(),
     };
     (observed, stores)
 }

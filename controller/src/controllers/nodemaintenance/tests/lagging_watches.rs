@@ -29,6 +29,25 @@ async fn a_node_with_an_undelivered_pod_is_not_drained() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_undelivered_pod_of_a_rollouts_job_does_not_keep_its_node_from_being_drained() {
+    use drydock_client::noderollout::{JOB_ANNOTATION, UID_LABEL};
+
+    for (job, is_drained) in [("patch", true), ("other", false)] {
+        let mut world = World::with_nodes(&["one"]);
+        world.lagging = Some(PODS);
+        world.add_pod("job", "one");
+        let owner =
+            json!({"apiVersion": "batch/v1", "kind": "Job", "name": job, "uid": "j", "controller": true});
+        world.write(PODS, "job", &json!({"metadata": {"ownerReferences": [owner]}}));
+        world.drain("m", &json!({}));
+        let metadata = json!({"labels": {UID_LABEL: "r"}, "annotations": {JOB_ANNOTATION: "shop/patch"}});
+        world.write(MAINTENANCES, "m", &json!({"metadata": metadata}));
+        world.settle().await;
+        assert_eq!(world.is_drained("m"), is_drained, "{job}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pod_that_is_bound_just_before_the_cordon_is_found() {
     let mut world = World::with_nodes(&["one"]);
     world.lagging = Some(PODS);

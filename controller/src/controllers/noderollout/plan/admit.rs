@@ -8,7 +8,8 @@
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
 use drydock_client::nodemaintenance::DaemonSetPods;
 use drydock_client::noderollout::{
-    BlockedReason, Cause, GateTime, MAX_LISTED_NODES, NodeRollout, Phase, RolloutNode, Until, Workload,
+    BlockedReason, Cause, GateTime, MAX_LISTED_NODES, NodeReason, NodeRollout, Phase, RolloutNode, Until,
+    Workload,
 };
 use drydock_drain::agent::Agent;
 use drydock_drain::plan::after;
@@ -25,6 +26,7 @@ use super::limits::{Limits, StartObstacle};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::queue::Queue;
 use super::quorum::QuorumChecks;
+use super::record::recorded_bytes;
 use super::{confirm, health, trigger};
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
@@ -59,9 +61,12 @@ pub(super) fn failures<'a>(rollout: &NodeRollout, entries: &'a [RolloutNode]) ->
         .collect()
 }
 
-/// Whether this number of failed nodes exceeds `maxFailed`, which stops the rollout.
-pub(super) fn is_stopped(rollout: &NodeRollout, failed: usize) -> bool {
-    failed > usize::try_from(rollout.spec.max_failed.unwrap_or_default()).unwrap_or_default()
+/// Whether these failed nodes stop the rollout: they exceed `maxFailed`, or the action seems to replace nodes without end.
+pub(super) fn is_stopped(rollout: &NodeRollout, failed: &[&RolloutNode]) -> bool {
+    failed.len() > usize::try_from(rollout.spec.max_failed.unwrap_or_default()).unwrap_or_default()
+        || failed
+            .iter()
+            .any(|one| one.reason == NodeReason::ReplacementDeleted.as_str())
 }
 
 /// The message about the failed nodes.
@@ -94,7 +99,7 @@ pub(super) fn admit<'a>(
         })
     };
     let failed = failures(rollout, entries);
-    let is_stopped = is_stopped(rollout, failed.len());
+    let is_stopped = is_stopped(rollout, &failed);
     // `maxFailed` does not stop a retry that a user has asked for. A waiting member is a retry if it already has an entry.
     let may_start = |member: &RolloutMember<'_>| {
         pool.is_waiting(member)
@@ -276,19 +281,6 @@ fn choose<'a>(
     Ok(decision)
 }
 
-/// Estimates the JSON size of the workloads and pods that the entry records.
-fn recorded_bytes(entry: &RolloutNode) -> usize {
-    /// The bytes of the JSON keys and punctuation around one workload.
-    const FRAME: usize = 56;
-    let workloads = entry.workloads.iter();
-    let workloads = workloads.map(|one| one.namespace.len() + one.kind.len() + one.name.len() + FRAME);
-    let before = entry.ready_at_start.iter();
-    let pods = before.flat_map(|before| before.daemon_sets.iter().chain(&before.static_pods));
-    workloads
-        .chain(pods.map(|name| name.len() + r#""","#.len()))
-        .sum()
-}
-
 /// Looks for an obstacle to the member's start. The caller checks the gates that query Prometheus or test other objects.
 fn check(
     pass: &PlannerPass<'_>,
@@ -308,7 +300,7 @@ fn check(
     if let Err((reason, explanation)) = limits.check(pool, node) {
         return obstacle(reason, explanation);
     }
-    let activity = &limits.activity;
+    let (pool, activity) = (Some(pool), &limits.activity);
     QuorumChecks { pass, pool, activity }.check(node)?;
     if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
         && let Some(cause) = pass.index.pinned(name)
@@ -424,6 +416,7 @@ fn start(
         start_time: Some(whole_seconds(pass.now)),
         phase_time: Some(whole_seconds(pass.now)),
         boot_id: pass.boot_id(rollout, node)?.to_owned(),
+        before: Some(pass.details(node)?.versions(rollout)),
         ready_at_start: Some(health::record(node, &pods, member.entry)),
         workloads,
         ..RolloutNode::default()

@@ -8,34 +8,24 @@
 use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::OWN_POD;
-use drydock_client::noderollout::{
-    Cause, FAILED_ANNOTATION, NodeReason, Phase, RolloutNode, Timeouts, Until,
-};
+use drydock_client::noderollout::{ActionResult, Cause, NodeReason, Phase, RolloutNode, Timeouts, Until};
 use drydock_client::reason::Reason;
 use drydock_drain::agent::Agent;
-use drydock_drain::reboots;
 use drydock_drain::rollout::{
-    RolloutNodeMetadata, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, until,
+    ExecState, RolloutNodeMetadata, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, until,
 };
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt;
 
-use super::attempt::{NodeAttempt, SHUTDOWN_GRACE, Step};
-use super::job;
+use super::action::{acting, await_command_of_deleted_node};
+use super::attempt::{NodeAttempt, Step};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
-use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
-use crate::controllers::noderollout::children::{
-    drained_since, ended_since, is_released, name_of, rollout_of, uid_of,
-};
+use super::{begin, record};
+use crate::controllers::noderollout::children::{drained_since, is_released, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
 
-/// How long after the end of a reboot request the node agent's report of a blocked reboot is trusted, in seconds. An agent that has just begun
-/// the reboot withdraws that report within this time.
-const BLOCKER_GRACE: i32 = 5;
 /// The entry's reason while the drain waits for a *busy* pod: one with a do-not-evict annotation or the like.
 const BUSY: &str = Reason::BusyPod.as_str();
 
@@ -54,8 +44,10 @@ pub(super) fn advance(
         if !is_irreversible(entry, &proposed) {
             return Ok(proposed);
         }
-        let live = step(&NodeAttempt::live(pass, pool, entry)?, taken)?;
+        let attempt = NodeAttempt::live(pass, pool, entry)?;
+        let mut live = step(&attempt, taken)?;
         if live.entry.phase == proposed.entry.phase {
+            record::complete_entry(&attempt, &mut live.entry);
             Ok(live)
         } else {
             Err(NeedsRead)
@@ -73,6 +65,9 @@ fn is_irreversible(old: &RolloutNode, step: &Step) -> bool {
     step.is_verified
         || (&old.phase, &old.maintenance, &old.replacement, &old.boot_id)
             != (&new.phase, &new.maintenance, &new.replacement, &new.boot_id)
+        || (&old.action_start_time, &old.action_result) != (&new.action_start_time, &new.action_result)
+        || old.before != new.before
+        || (new.job_uid.is_empty() && !old.job_uid.is_empty())
         || (old.reason != new.reason && new.reason == NodeReason::Canceled.as_str())
 }
 
@@ -80,6 +75,14 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
     let rollout = attempt.rollout;
     if is_restored(rollout) && !is_deleting(rollout) {
         return Ok(attempt.stay());
+    }
+    let mut attempt = begin::observe(attempt)?;
+    if let Some(node) = attempt.node.filter(|_| attempt.entry.replacement.is_empty()) {
+        attempt.entry.is_replacement |= record::may_be_replacement(attempt.pool, node);
+    }
+    let attempt = &attempt;
+    if let Some(failed) = replaced_again(attempt) {
+        return Ok(failed);
     }
     // Move a Node that is already annotated as done straight to Verifying. The entry can lag behind the annotation like this
     // after the rollout was restored from a backup.
@@ -95,56 +98,96 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
         // restored status may describe an action that ended long ago.
         (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
-        (Phase::Draining | Phase::Acting, None) => deleted(attempt),
+        (Phase::Draining | Phase::Acting, None) => {
+            Ok(await_command_of_deleted_node(attempt).unwrap_or_else(|| deleted(attempt)))
+        }
         _ => Ok(attempt.stay()),
     }
 }
 
-/// The step for a Node that was deleted during its drain or its action.
-///
-/// Also records whether a continuous rollout has to process the node's replacement. A replacement that a Job or an external
-/// action may itself have made is not processed, or the rollout would replace nodes for ever.
-fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
-    let (rollout, entry) = (attempt.rollout, &attempt.entry);
-    let is_acting = entry.phase == Phase::Acting;
-    let mut step = attempt.enter(Phase::Verifying);
-    step.entry.replacement_needs_action = rollout.spec.continuous == Some(true)
-        && match until(rollout) {
-            Some(Until::Deleted) => false,
-            // The deletion counts as the external action once the node is drained, because that action may begin right then.
-            Some(_) => !is_acting && attempt.child.and_then(drained_since).is_none(),
-            None if is_acting && rollout.spec.action.job.is_some() => {
-                let jobs = attempt.pass.jobs(rollout)?;
-                entry.job_uid.is_empty() && jobs.iter().flatten().all(|job| name_of(job) != entry.job)
-            }
-            None => true,
-        };
-    Ok(step)
+/// Whether the action may have deleted the Node. A Job can do that before the kubelet reports its start, and an external program
+/// before the phase Acting.
+fn may_have_deleted_node(attempt: &NodeAttempt<'_>) -> bool {
+    let is_drained = attempt.child.and_then(drained_since).is_some();
+    let entry = &attempt.entry;
+    attempt.has_begun()
+        || entry.phase == Phase::Acting
+        || (entry.phase == Phase::Draining && is_drained && attempt.is_unobserved())
+}
+
+/// The step for a Node that was deleted during its drain or its action. That is a success only if it is what the rollout waits
+/// for.
+fn deleted(attempt: &NodeAttempt<'_>) -> Step {
+    let is_awaited = until(attempt.rollout) == Some(Until::Deleted)
+        && attempt.exec().is_none_or(|state| state == ExecState::Succeeded);
+    if is_awaited {
+        let mut entry = attempt.entry.clone();
+        entry
+            .action_start_time
+            .get_or_insert(whole_seconds(attempt.pass.now));
+        entry
+            .action_result
+            .take_if(|result| *result != ActionResult::Succeeded);
+        attempt.with(entry).succeed()
+    } else if may_have_deleted_node(attempt) {
+        attempt
+            .with_result(ActionResult::NodeDeleted)
+            .enter(Phase::Verifying)
+    } else {
+        attempt.enter(Phase::Verifying)
+    }
+}
+
+/// Fails a replacement that is itself deleted during or after its action. If the action replaces nodes, a continuous rollout
+/// would otherwise go on for ever.
+fn replaced_again(attempt: &NodeAttempt<'_>) -> Option<Step> {
+    let entry = &attempt.entry;
+    let is_deleted = attempt.node.is_none() && entry.replacement.is_empty() && entry.phase != Phase::Failed;
+    let message = "The node replaced one that was deleted during its action, and was deleted during its own. If the action \
+                   replaces nodes, the rollout needs a trigger or a selector that the replacements do not match, or \
+                   until: Deleted.";
+    (entry.is_replacement && is_deleted && may_have_deleted_node(attempt) && !is_deleting(attempt.rollout))
+        .then(|| {
+            attempt
+                .with_result(ActionResult::NodeDeleted)
+                .fail(&NodeReason::ReplacementDeleted, message)
+        })
+}
+
+/// The step of a node in the phase Draining whose maintenance has ended, or whose rollout is canceled.
+fn interrupted(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let is_returning = attempt.entry.reason == NodeReason::Canceled.as_str();
+    // The drain may have ended since the last round. An external action then counts as begun, unless the quorum check fails. The
+    // node stays in Draining, because the phase Acting would tell a program to begin.
+    if attempt.is_unobserved()
+        && until(attempt.rollout) != Some(Until::Drained)
+        && attempt.child.and_then(drained_since).is_some()
+        && !is_returning
+        && !begin::was_held(&attempt.entry)
+        && attempt.step_if_quorum_at_risk(node)?.is_none()
+    {
+        return acting(&attempt.with(begin::permit(attempt, node)?), node);
+    }
+    Ok(if !is_deleting(attempt.rollout) {
+        attempt.ended_before_action()
+    } else if attempt.earlier_child().is_some() && attempt.child.is_none_or(is_released) {
+        attempt.abort(&NodeReason::Canceled, "The rollout is deleted.")
+    } else if attempt.is_released() {
+        attempt.enter(Phase::Pending)
+    } else {
+        attempt.wait(&NodeReason::Canceled, "The node returns to service.")
+    })
 }
 
 fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
+    if attempt.has_begun() {
+        return acting(attempt, node);
+    }
+    if is_deleting(rollout) || attempt.is_child_ended() {
+        return interrupted(attempt, node);
+    }
     let is_drained = attempt.child.and_then(drained_since).is_some();
-    // Once the node is drained, assume that an external action may have begun, even though the phase is still Draining.
-    let may_be_acting = is_drained && until(rollout).is_some();
-    let is_canceled = attempt.entry.reason == NodeReason::Canceled.as_str();
-    if is_deleting(rollout) && (is_canceled || !may_be_acting) {
-        return Ok(
-            if attempt.earlier_child().is_some() && attempt.child.is_none_or(is_released) {
-                attempt.abort(&NodeReason::Canceled, "The rollout is deleted.")
-            } else if attempt.is_released() {
-                attempt.enter(Phase::Pending)
-            } else {
-                attempt.wait(&NodeReason::Canceled, "The node returns to service.")
-            },
-        );
-    }
-    if is_deleting(rollout) && until(rollout) != Some(Until::Drained) {
-        return canceled_after_drain(attempt, node);
-    }
-    if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
-        return Ok(attempt.ended_before_action());
-    }
     if !is_drained && let Some(message) = endangered_quorum(attempt, node)? {
         return Ok(attempt.abort(&NodeReason::MaintenanceEnded, &message));
     }
@@ -153,12 +196,8 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     } else {
         blocker(attempt)
     };
-    if !is_drained && until(rollout) == Some(Until::Rebooted) {
-        // Keep the boot ID current, because a reboot before the end of the drain does not count as the action.
-        attempt
-            .pass
-            .boot_id(rollout, node)?
-            .clone_into(&mut step.entry.boot_id);
+    if step.entry.phase == Phase::Draining && until(rollout) == Some(Until::Rebooted) {
+        step.entry = begin::with_current_boot(&attempt.with(step.entry), node)?;
     }
     // Do not apply the drain's timeout during the wait for busy pods, because that wait has its own timeout. Restart the drain's
     // timeout when the wait ends.
@@ -177,24 +216,14 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         .unwrap_or(Timeouts::DRAIN_SECONDS);
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
-        if may_be_acting && until(rollout) != Some(Until::Drained) {
-            // The node is drained, and only a check, such as the quorum check, keeps it in this phase. The external program need
-            // not wait for that check, and may be acting already. So fail the node, but keep it cordoned.
+        if is_drained && attempt.is_unobserved() && until(rollout) != Some(Until::Drained) {
+            // The node is drained, and only a check, such as the quorum check, keeps it in this phase. A program that waits
+            // only for the condition Drained may be at work. So fail the node, but keep it cordoned.
             return Ok(attempt.fail(&NodeReason::ActionTimeout, message.trim_end()));
         }
         return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
     }
     Ok(step)
-}
-
-/// The step of a drained node whose rollout was canceled before the phase Acting. An external program that waits only for the
-/// drain may be at work, so the rollout waits as in that phase. But the node stays in Draining, because the phase Acting would
-/// tell any other program to begin.
-fn canceled_after_drain(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
-    let mut entry = attempt.stay().because("", attempt.action_wait_message()).entry;
-    let since = attempt.child.and_then(drained_since);
-    entry.phase_time = since.map(|since| whole_seconds(since.min(attempt.pass.now)));
-    acting(&NodeAttempt { entry, ..*attempt }, node)
 }
 
 /// Why the drain must be aborted, if it would stop the node's static etcd pod while a quorum check fails. Without this check, a
@@ -204,7 +233,7 @@ fn endangered_quorum(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Option<St
     if !Agent::of(node, |_, _| true).is_some_and(|agent| agent.stops("kube-system", &etcd)) {
         return Ok(None);
     }
-    let (pass, pool) = (attempt.pass, attempt.pool);
+    let (pass, pool) = (attempt.pass, Some(attempt.pool));
     pass.poll(1);
     let activity = &pass.index.activity;
     match (QuorumChecks { pass, pool, activity }).check(node) {
@@ -245,10 +274,7 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
         let explanation = Explanation::of_cause(Cause::OnlyStoreCopy, format!("{cause}."));
         return Ok(attempt.wait(&NodeReason::OwnStore, explanation));
     }
-    // Skip the checks if the maintenance has ended: the external program may have acted already.
-    if !attempt.is_child_ended()
-        && let Some(blocked) = attempt.step_if_action_blocked()?
-    {
+    if let Some(blocked) = attempt.step_if_action_blocked()? {
         return Ok(blocked);
     }
     if rollout.spec.action.job.is_some() {
@@ -265,136 +291,12 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
                 .because("", "A pod of the last attempt's Job still runs."));
         }
     }
+    let mut entry = begin::permit(attempt, node)?;
     if until == Some(Until::Drained) {
-        return Ok(attempt.enter(Phase::Verifying));
+        return Ok(attempt.with(entry).succeed());
     }
-    let mut step = attempt.enter(Phase::Acting);
-    if until.is_some() {
-        // The external program may have begun before this status write. So keep the boot ID that was recorded during the drain,
-        // and start the action's timeout at the drain's end.
-        let since = attempt.child.and_then(drained_since);
-        // If the node had to wait for the control plane or for Drydock's store, start the timeout now instead, so that the wait
-        // does not count against it.
-        let was_blocked = [NodeReason::ControlPlane, NodeReason::OwnStore]
-            .iter()
-            .any(|one| attempt.entry.reason == one.as_str());
-        if !was_blocked {
-            step.entry.phase_time = since.map(|since| whole_seconds(since.min(pass.now)));
-        }
-    } else {
-        pass.boot_id(attempt.rollout, node)?
-            .clone_into(&mut step.entry.boot_id);
-    }
-    Ok(step.because(NodeReason::Action.as_str(), attempt.action_wait_message()))
-}
-
-fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
-    let rollout = attempt.rollout;
-    if let Some(message) = attempt
-        .child
-        .and_then(|child| child.annotations().get(FAILED_ANNOTATION))
-    {
-        let message = format!("The action failed: {message}");
-        return Ok(attempt.fail(&NodeReason::ActionFailed, &message));
-    }
-    let step = match (until(rollout), &rollout.spec.action.job) {
-        (None, Some(action)) => job::run(attempt, node, action)?,
-        (Some(Until::Completed), _) if attempt.is_child_ended() => attempt.enter(Phase::Verifying),
-        (Some(Until::Rebooted) | None, _) if attempt.has_rebooted(node)? => attempt.enter(Phase::Verifying),
-        (Some(Until::Recovered), _) if has_recovered(attempt.pass, rollout, node)? => {
-            attempt.enter(Phase::Verifying)
-        }
-        _ if attempt.is_child_ended() => ended_during_action(attempt, node),
-        (None, None) if is_deleting(rollout) => canceled_reboot(attempt, node)?,
-        (None, None) => await_reboot(attempt, node)?,
-        _ => attempt.stay(),
-    };
-    let seconds = action_seconds(attempt);
-    if step.entry.phase == attempt.entry.phase && attempt.is_overdue(seconds) {
-        let state = if is_node_ready(node) {
-            ""
-        } else {
-            " The node is not ready."
-        };
-        let message = format!(
-            "The action took more than {seconds} s.{state} {}",
-            step.entry.message
-        );
-        return Ok(attempt.fail(&NodeReason::ActionTimeout, &message));
-    }
-    Ok(step)
-}
-
-/// The step of a node that waits for the node agent to reboot it.
-fn await_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
-    let is_same_boot = attempt.pass.boot_id(attempt.rollout, node)? == attempt.entry.boot_id;
-    if is_same_boot
-        && !attempt.is_reboot_requested()
-        && let Some(blocked) = attempt.step_if_action_blocked()?
-    {
-        return Ok(blocked);
-    }
-    Ok(match reboots::blocker(node).filter(|_| is_same_boot) {
-        Some(cause) => attempt.wait(
-            &NodeReason::RebootBlocked,
-            format!("The reboot is blocked: {cause}."),
-        ),
-        None => attempt.await_action(),
-    })
-}
-
-/// The step of a node that waits for its reboot while the rollout is canceled. The request is withdrawn, but the node agent may
-/// have read it at the last moment. So the node returns to service only once it has shown that it is not shutting down.
-fn canceled_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
-    let (pass, rollout) = (attempt.pass, attempt.rollout);
-    let is_untouched = !attempt.is_reboot_requested()
-        && is_node_ready(node)
-        && pass.boot_id(rollout, node)? == attempt.entry.boot_id
-        && pass.has_passed(rollout.metadata.deletion_timestamp.as_ref(), shutdown_doubt(node));
-    if is_untouched {
-        return Ok(attempt.canceled_before_action());
-    }
-    let message = "The reboot is canceled. Waiting to see whether the node was already shutting down.";
-    Ok(attempt.wait(&NodeReason::Action, message))
-}
-
-/// For how many seconds after the end of its reboot request a ready node may still turn out to be shutting down.
-fn shutdown_doubt(node: &Node) -> i32 {
-    reboots::blocker(node).map_or(SHUTDOWN_GRACE, |_| BLOCKER_GRACE)
-}
-
-fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
-    let seconds = attempt.rollout.spec.timeouts.action_seconds;
-    seconds.unwrap_or(Timeouts::ACTION_SECONDS)
-}
-
-/// The step for a node whose maintenance has ended while the node still waits for its action, such as a reboot or a deletion.
-///
-/// If the action may have begun, the node may be shutting down, so it keeps its slot for a while. If the node stays up, it counts
-/// as failed and is left in service. A rollout that is being deleted does not wait for an external action.
-fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
-    let is_external = until(attempt.rollout).is_some();
-    if is_external && is_deleting(attempt.rollout) {
-        return attempt.enter(Phase::Verifying);
-    }
-    // The absence of the reboot request says nothing, since the rollout may have withdrawn it too late.
-    let seconds = if is_external {
-        SHUTDOWN_GRACE
-    } else {
-        shutdown_doubt(node)
-    };
-    let since = attempt.child.and_then(ended_since);
-    let since = since.or(attempt.rollout.metadata.deletion_timestamp.as_ref());
-    let is_late = attempt.is_overdue(action_seconds(attempt))
-        || since.is_some_and(|since| attempt.pass.has_passed(Some(since), seconds));
-    if is_late && is_node_ready(node) {
-        attempt.ended_before_action()
-    } else {
-        attempt.wait(
-            &NodeReason::Action,
-            format!("The maintenance has ended. {}", attempt.action_wait_message()),
-        )
-    }
+    entry.phase = Phase::Acting;
+    Ok(attempt.with(entry).await_action())
 }
 
 fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
@@ -424,7 +326,8 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
         && (attempt.node.is_none() || !entry.replacement.is_empty())
     {
         // The original node is gone, so the retry skips the drain and the action.
-        step = attempt.enter(Phase::Verifying);
+        step = deleted(attempt);
+        step.entry.is_replacement = false;
         if attempt.node.is_none() {
             let name = replacement(attempt, taken).unwrap_or_default();
             name.clone_into(&mut step.entry.replacement);

@@ -5,11 +5,11 @@
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
-    BlockedReason, Cause, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION,
-    RolloutNode, Until,
+    ActionResult, BlockedReason, Cause, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase,
+    REBOOT_ANNOTATION, RolloutNode, Until,
 };
 use drydock_drain::nodes::is_cordoned;
-use drydock_drain::rollout::{RolloutPool, has_failed_before, node_to_verify, until};
+use drydock_drain::rollout::{ExecState, RolloutPool, has_failed_before, node_to_verify, until, uses_exec};
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
@@ -72,6 +72,14 @@ pub(super) struct NodeAttempt<'a> {
     pub(super) node: Option<&'a Node>,
     /// The maintenance that the entry names.
     pub(super) child: Option<&'a NodeMaintenance>,
+    /// Whether `node` and `child` come from live reads.
+    pub(super) is_live: bool,
+}
+
+/// Whether the node is cordoned, and the maintenance keeps it drained.
+pub(super) fn is_drained(node: Option<&Node>, maintenance: Option<&NodeMaintenance>) -> bool {
+    node.is_some_and(is_cordoned)
+        && maintenance.is_some_and(|one| !is_ended(one) && drained_since(one).is_some())
 }
 
 impl<'a> NodeAttempt<'a> {
@@ -96,7 +104,10 @@ impl<'a> NodeAttempt<'a> {
             "" => None,
             name => pass.maintenance(name)?,
         };
-        Ok(Self::new(pass, pool, entry, node?, child))
+        Ok(Self {
+            is_live: true,
+            ..Self::new(pass, pool, entry, node?, child)
+        })
     }
 
     fn new(
@@ -120,7 +131,36 @@ impl<'a> NodeAttempt<'a> {
             node: node.filter(|node| entry.replacement.is_empty() == (uid_of(*node) == entry.uid)),
             entry,
             child,
+            is_live: false,
         }
+    }
+
+    /// The same attempt with a changed entry.
+    pub(super) fn with(&self, entry: RolloutNode) -> Self {
+        Self { entry, ..*self }
+    }
+
+    /// Whether the node's action has begun. The module `begin` finds that out.
+    pub(super) const fn has_begun(&self) -> bool {
+        self.entry.action_start_time.is_some()
+    }
+
+    /// How far the command of `rollout start --exec` has come; `None` if the action is no such command.
+    pub(super) fn exec(&self) -> Option<ExecState> {
+        until(self.rollout)?;
+        let state = match self.child {
+            Some(child) => ExecState::of(child),
+            None if !uses_exec(self.rollout) => return None,
+            None if self.entry.action_end_time.is_some() => ExecState::Succeeded,
+            None if self.has_begun() => ExecState::Running,
+            None => ExecState::Unclaimed,
+        };
+        (uses_exec(self.rollout) || state != ExecState::Unclaimed).then_some(state)
+    }
+
+    /// Whether the action is external and reports no start, so that it counts as begun once it may begin.
+    pub(super) fn is_unobserved(&self) -> bool {
+        until(self.rollout).is_some() && self.exec().is_none()
     }
 
     /// Whether the node's maintenance has been created, and has since been completed or deleted.
@@ -131,9 +171,7 @@ impl<'a> NodeAttempt<'a> {
 
     /// Whether the node is cordoned, and its maintenance keeps it drained.
     pub(super) fn is_drained(&self) -> bool {
-        self.node.is_some_and(is_cordoned)
-            && !self.is_child_ended()
-            && self.child.and_then(drained_since).is_some()
+        is_drained(self.node, self.child)
     }
 
     /// Whether all maintenances that the rollout has created for the node have ended and lost their finalizer.
@@ -148,14 +186,28 @@ impl<'a> NodeAttempt<'a> {
     /// Checks with consistent reads whether the drained node's action may begin. Returns `None` if it may, and otherwise the step
     /// that keeps the node waiting.
     pub(super) fn step_if_action_blocked(&self) -> Result<Option<Step>, NeedsRead> {
-        let (pass, pool) = (self.pass, self.pool);
-        let node = pass.node(&self.entry.name)?;
+        let node = self.pass.node(&self.entry.name)?;
         let node = node
             .filter(|node| uid_of(*node) == self.entry.uid)
             .ok_or(NeedsRead)?;
         if !is_cordoned(node) {
             return Ok(Some(self.stay().because("", "The node is no longer cordoned.")));
         }
+        self.step_if_quorum_at_risk(node)
+    }
+
+    /// Like [`Self::step_if_action_blocked`], for a node in the phase Acting, which may have got a pod since its drain.
+    pub(super) fn step_if_not_ready_for_action(&self) -> Result<Option<Step>, NeedsRead> {
+        let undrained = || {
+            let message = "Waiting for the node to be drained again.";
+            (!self.is_drained()).then(|| self.wait(&NodeReason::Action, message))
+        };
+        Ok(self.step_if_action_blocked()?.or_else(undrained))
+    }
+
+    /// The step that keeps the node waiting, unless the control plane and Drydock's store can do without it.
+    pub(super) fn step_if_quorum_at_risk(&self, node: &Node) -> Result<Option<Step>, NeedsRead> {
+        let (pass, pool) = (self.pass, Some(self.pool));
         if pass.index.cluster.own.is_incomplete {
             pass.poll(1);
             let message = "The controller cannot read Drydock's own pods.";
@@ -217,6 +269,12 @@ impl<'a> NodeAttempt<'a> {
     pub(super) fn action_wait_message(&self) -> String {
         let RolloutNode { maintenance, job, .. } = &self.entry;
         match (until(self.rollout), &self.rollout.spec.action.job) {
+            _ if self.exec() == Some(ExecState::Unclaimed) => {
+                "Waiting for rollout start --exec to start its command.".to_owned()
+            }
+            _ if self.exec() == Some(ExecState::Running) => {
+                "Waiting for the command of rollout start --exec to end.".to_owned()
+            }
             (Some(Until::Rebooted), _) | (None, None) => {
                 "Waiting for the node to reboot and be ready.".to_owned()
             }
@@ -238,6 +296,21 @@ impl<'a> NodeAttempt<'a> {
             ..self.entry.clone()
         };
         Step::of(entry).because("", "")
+    }
+
+    /// Records the end of the action, unless it has a result already.
+    pub(super) fn with_result(&self, result: ActionResult) -> Self {
+        let mut entry = self.entry.clone();
+        if entry.action_result.is_none() {
+            entry.action_result = Some(result);
+            entry.action_end_time = Some(whole_seconds(self.pass.now));
+        }
+        self.with(entry)
+    }
+
+    /// The step of a node whose action has succeeded.
+    pub(super) fn succeed(&self) -> Step {
+        self.with_result(ActionResult::Succeeded).enter(Phase::Verifying)
     }
 
     /// The maintenance that is left from the node's failed attempt. `None` unless a retry is draining the node.

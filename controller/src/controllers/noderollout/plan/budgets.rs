@@ -189,8 +189,12 @@ impl Budgets {
                         .get(index)
                         .is_some_and(|pod| cluster.surges.would_surge(pod))
                 };
-                blocked.add(budget, &pdb_pods, !started.uses(&selected).is_empty(), is_surged);
-                found.add_usage(of_budget(budget), &selected, &started, &nodes);
+                let is_in_use = !started.uses(&selected).is_empty();
+                blocked.add(budget, &pdb_pods, is_in_use, is_surged);
+                // The PDB's status is behind after an eviction, and the evicted pod may have no successor yet.
+                let ready = selected.iter().filter(|pod| health(pod) == EvictionHealth::Ready);
+                let usage = of_budget(budget, is_in_use.then(|| ready.count()));
+                found.add_usage(usage, &selected, &[], &started, &nodes);
             }
             for hook in hooks {
                 let Ok(selection) = cluster.selectors.of_hook(hook) else {
@@ -202,7 +206,10 @@ impl Budgets {
                 let usage = of_group(hook, &selected, &nodes, |members| {
                     selection.max_unavailable(members)
                 });
-                found.add_usage(usage, &selected, &started, &nodes);
+                let slots = hooks::slots(hook).iter();
+                let gone = slots.filter(|slot| slot.phase == evictionhook::Phase::Replacing);
+                let gone: Vec<&str> = gone.map(|slot| slot.node.as_str()).collect();
+                found.add_usage(usage, &selected, &gone, &started, &nodes);
             }
         }
         found.blocked = blocked.names;
@@ -216,10 +223,12 @@ impl Budgets {
         shares.map(|(usage, pods)| (*usage, *pods))
     }
 
+    /// `gone` has the former node of each pod that has left, and still has a slot of its hook group.
     fn add_usage(
         &mut self,
         usage: Option<DisruptionUsage>,
         selected: &[&Arc<Pod>],
+        gone: &[&str],
         started: &StartedNodes<'_>,
         nodes: &Nodes<'_>,
     ) {
@@ -238,7 +247,8 @@ impl Budgets {
         for name in &ready {
             emptied.remove(name);
         }
-        let mut evicted = 0;
+        let is_earlier = |name: &&&str| !(emptied.contains(**name) && started.draining.contains(**name));
+        let mut evicted = gone.iter().filter(is_earlier).count();
         for name in emptied.iter().filter(|name| started.draining.contains(*name)) {
             evicted += usize::from(usage.stateful_owner.is_some());
             if let Some(node) = nodes.get(name) {
@@ -246,7 +256,7 @@ impl Budgets {
             }
         }
         // An evicted pod may show nowhere else yet: its successor does not exist, and the status of the PDB or hook is behind.
-        // `missing` alone overlooks it if another pod has become ready meanwhile.
+        // `missing` alone overlooks it if another pod has become ready meanwhile, and never includes an earlier outage.
         let missing = evicted.max(uses.iter().map(|one| one.missing).sum());
         usage.disruptions_left = usage
             .disruptions_left
@@ -288,8 +298,9 @@ const fn new_usage(max_disruptions: usize, disruptions_left: usize) -> Disruptio
     }
 }
 
-/// The usage of a PDB; `None` if the PDB has no status, or never allows a disruption.
-fn of_budget(budget: &PodDisruptionBudget) -> Option<DisruptionUsage> {
+/// The usage of a PDB; `None` if the PDB has no status, or never allows a disruption. `ready` is the number of its ready pods,
+/// if that may be lower than the status says.
+fn of_budget(budget: &PodDisruptionBudget, ready: Option<usize>) -> Option<DisruptionUsage> {
     let status = budget.status.as_ref()?;
     let [expected, desired, allowed] = [
         status.expected_pods,
@@ -297,6 +308,7 @@ fn of_budget(budget: &PodDisruptionBudget) -> Option<DisruptionUsage> {
         status.disruptions_allowed,
     ]
     .map(|count| usize::try_from(count.unwrap_or_default()).unwrap_or_default());
+    let allowed = ready.map_or(allowed, |ready| allowed.min(ready.saturating_sub(desired)));
     (expected > desired).then(|| new_usage(expected - desired, allowed))
 }
 

@@ -19,7 +19,7 @@ fn as_count(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
-/// Updates `status.counts`. `status.nodes` must already be current.
+/// Updates `status.counts`, and returns the names of the existing nodes that are done. `status.nodes` must already be current.
 ///
 /// Done nodes are counted at the moment they leave `status.nodes`, because their Node may be deleted later. A continuous rollout
 /// can process a node many times, so it counts the Nodes that are annotated as done instead.
@@ -29,7 +29,7 @@ pub(super) fn update<'a>(
     steps: &[Step],
     starts: &[RolloutNode],
     status: &mut NodeRolloutStatus,
-) {
+) -> Vec<&'a str> {
     let (rollout, before, nodes) = (pool.rollout, status.counts, &status.nodes);
     let members = |phase: Phase| as_count(pool.members.iter().filter(|one| one.phase == phase).count());
     let left = |phase: Phase| as_count(steps.iter().filter(|one| one.entry.phase == phase).count());
@@ -48,14 +48,22 @@ pub(super) fn update<'a>(
     };
     let others = counts.pending + counts.active + counts.failed + counts.skipped;
     let mut still_triggered = Vec::new();
+    let mut names = Vec::new();
     if let Some(done_keys) = index.done_keys(rollout) {
         let done = done_nodes(&index.cluster.nodes, pool, steps, done_keys);
         counts.done = as_count(done.len());
+        names.extend(done.iter().map(|node| name_of(*node)));
         let triggered = done
             .into_iter()
             .filter(|node| is_still_triggered(pool, node, done_keys));
         still_triggered.extend(triggered.map(|node| name_of(node).to_owned()));
     } else {
+        let done = pool.members.iter().filter(|one| one.phase == Phase::Done);
+        names.extend(done.map(|one| one.name));
+        let new = steps
+            .iter()
+            .filter(|one| one.entry.phase == Phase::Done && one.entry.replacement.is_empty());
+        names.extend(new.filter_map(|one| index.node(&one.entry.name)).map(name_of));
         // After a restore from a backup, count only the nodes annotated as done, because the annotations are newer than the
         // status.
         let counted = if is_restored(rollout) { 0 } else { counts.done };
@@ -73,6 +81,7 @@ pub(super) fn update<'a>(
     still_triggered.truncate(MAX_LISTED_NODES);
     status.counts = counts;
     status.still_triggered_nodes = still_triggered;
+    names
 }
 
 /// The nodes that a continuous rollout has finished at least once, unless they are in another phase now.

@@ -6,14 +6,17 @@
 
 use std::collections::HashSet;
 
-use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
-use drydock_drain::rollout::{RolloutPool, holds_slot, is_deleting, is_restored, node_to_verify, until};
+use drydock_drain::rollout::{
+    ExecState, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, node_to_verify, until,
+};
 use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
 use super::attempt::NodeAttempt;
 use super::job;
+use super::job_run::JobRun;
 use super::pass::{NeedsRead, PlannerPass};
 use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
@@ -60,7 +63,7 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     if !is_restored(rollout) {
         let active = attempt.child.filter(|child| is_wanted && !is_ended(child));
         writes.extend(active.and_then(|child| {
-            Some(Write::ChangeOptions {
+            Some(Write::PatchMaintenance {
                 name: name_of(child).to_owned(),
                 patch: template::update(rollout, child)?,
             })
@@ -88,6 +91,7 @@ fn withdraw_job(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let entry = &attempt.entry;
     // In the phase Acting, the status has to drop the Job's UID first. Otherwise the deletion would look like somebody else's.
     let is_due = entry.phase != Phase::Acting || entry.job_uid.is_empty();
+    let is_due = is_due && !is_retried(attempt.rollout, entry);
     let Some(action) = attempt.rollout.spec.action.job.as_ref().filter(|_| is_due) else {
         return Ok(None);
     };
@@ -97,22 +101,24 @@ fn withdraw_job(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     else {
         return Ok(None);
     };
-    Ok(job::withdrawal(attempt, found)?.map(|_| Write::DeleteJob {
+    Ok(job::must_withdraw(attempt, found)?.then(|| Write::DeleteJob {
         namespace: action.namespace.clone(),
         name: entry.job.clone(),
     }))
 }
 
-/// The write that starts the action on a drained node, or withdraws a reboot that is canceled or no longer safe. `None` if there is
-/// nothing to write, as for an action that another program performs.
+/// The write that starts the action on a drained node, or withdraws one that is canceled or no longer safe. `None` if there is
+/// nothing to write.
 fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     if let Some(action) = &rollout.spec.action.job {
         let Ok(jobs) = pass.jobs(rollout)? else {
             return Ok(None);
         };
-        let exists = !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job);
-        if exists || confirmed_drain(attempt)?.is_none() || !job::pods(attempt)?.is_empty() {
+        let exists = attempt.has_begun()
+            || !entry.job_uid.is_empty()
+            || jobs.iter().any(|job| name_of(job) == entry.job);
+        if exists || confirmed_drain(attempt)?.is_none() || !JobRun::live(attempt)?.is_empty() {
             return Ok(None);
         }
         let (template, labels) = (pass.template(rollout)?.ok(), pass.index.cluster.labels);
@@ -121,7 +127,7 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
         return Ok(job.map(|job| Write::CreateJob(Box::new(job))));
     }
     if rollout.spec.action.reboot.is_none() {
-        return Ok(None);
+        return complete_unclaimed(attempt);
     }
     if !attempt.is_reboot_requested() {
         return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
@@ -140,6 +146,26 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     Ok(None)
 }
 
+/// Completes the maintenance of a canceled rollout's node that no plugin has claimed for its command. Like the claim, this write
+/// is conditional, so only one of the two succeeds.
+fn complete_unclaimed(cached: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
+    if cached.entry.reason != NodeReason::Canceled.as_str() {
+        return Ok(None);
+    }
+    let live = NodeAttempt::live(cached.pass, cached.pool, &cached.entry)?;
+    let is_due = live.exec() == Some(ExecState::Unclaimed) && !live.is_child_ended();
+    Ok(live
+        .child
+        .filter(|_| is_due)
+        .map(|child| Write::PatchMaintenance {
+            name: name_of(child).to_owned(),
+            patch: json!({
+                "metadata": {"resourceVersion": child.metadata.resource_version},
+                "spec": {"stage": Stage::Complete},
+            }),
+        }))
+}
+
 /// The node's maintenance, if consistent reads show that the node is still drained and that its action may begin.
 fn confirmed_drain<'a>(cached: &NodeAttempt<'a>) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
     if is_deleting(cached.rollout) {
@@ -152,7 +178,7 @@ fn confirmed_drain<'a>(cached: &NodeAttempt<'a>) -> Result<Option<&'a NodeMainte
 
 /// Asks the node agent to reboot the node if it still has this boot ID. `None` withdraws the request.
 fn reboot(child: &NodeMaintenance, boot_id: Option<&str>) -> Write {
-    Write::Reboot {
+    Write::PatchMaintenance {
         name: name_of(child).to_owned(),
         patch: json!({"metadata": {"uid": uid_of(child), "annotations": {REBOOT_ANNOTATION: boot_id}}}),
     }
@@ -192,7 +218,9 @@ pub(super) fn delete_leftovers(
         let Ok(jobs) = pass.jobs(rollout) else {
             return false;
         };
-        let current: HashSet<&str> = entries.iter().map(|one| one.job.as_str()).collect();
+        // Delete a failed node's Job as soon as a retry is asked for. Its pod may fill the quota that the retry's dry run needs.
+        let current = entries.iter().filter(|one| !is_retried(rollout, one));
+        let current: HashSet<&str> = current.map(|one| one.job.as_str()).collect();
         // If the controller may not list Jobs, assume that there are none. Otherwise the rollout could never finish.
         for job in jobs.iter().flatten() {
             if !current.contains(name_of(job)) && job.metadata.deletion_timestamp.is_none() {

@@ -18,7 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use super::index::Index;
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
-use crate::controllers::noderollout::model::{Explanation, GateSet, LiveReads, NodeDetails, PodScope, Read};
+use crate::controllers::noderollout::model::{
+    Explanation, GateSet, JobScope, LiveReads, NodeDetails, PodScope, Read,
+};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// How often an unusable Job template is read again, in seconds.
@@ -217,8 +219,16 @@ impl<'a> PlannerPass<'a> {
 
     /// The Jobs of the rollout, or why the controller may not list them.
     pub(super) fn jobs(&self, rollout: &NodeRollout) -> Result<&'a Result<Vec<Job>, String>, NeedsRead> {
-        let uid = uid_of(rollout);
-        self.require(self.live.jobs.get(uid), || Read::Jobs(uid.to_owned()))
+        let action = rollout.spec.action.job.as_ref();
+        self.jobs_in(JobScope {
+            rollout: uid_of(rollout).to_owned(),
+            namespace: action.map(|job| job.namespace.clone()).unwrap_or_default(),
+        })
+    }
+
+    /// Like [`Self::jobs`], for a rollout that may have vanished.
+    pub(super) fn jobs_in(&self, scope: JobScope) -> Result<&'a Result<Vec<Job>, String>, NeedsRead> {
+        self.require(self.live.jobs.get(&scope), || Read::Jobs(scope))
     }
 
     /// The Job template of the rollout, or why it cannot be used.

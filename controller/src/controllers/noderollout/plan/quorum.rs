@@ -1,7 +1,7 @@
 //! Checks whether the control plane and Drydock's store (its own etcd) can do without a node.
 //!
-//! A rollout checks this before it drains the node, and again before its *action* on the node, such as a reboot, since a drain
-//! can take an hour. Both times, consistent reads have to confirm that enough other members are up.
+//! A rollout checks this before it drains the node, and again from the drain's end until its *action* on the node, such as a
+//! reboot, begins: a drain can take an hour, and so can an image pull. Each time, consistent reads have to confirm that enough other members are up.
 
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;
@@ -34,7 +34,8 @@ type Check = Result<(), CheckFailure<BlockedReason>>;
 /// The checks for one rollout.
 pub(super) struct QuorumChecks<'a> {
     pub(super) pass: &'a PlannerPass<'a>,
-    pub(super) pool: &'a RolloutPool<'a>,
+    /// `None` for the Job of a rollout that has vanished.
+    pub(super) pool: Option<&'a RolloutPool<'a>>,
     /// The unavailable nodes. While nodes are being chosen to start, this includes those already chosen in this pass of the
     /// planner.
     pub(super) activity: &'a NodeActivity<'a>,
@@ -53,13 +54,17 @@ impl QuorumChecks<'_> {
         result
     }
 
+    fn is_exempt(&self, node: &str) -> bool {
+        self.pool.is_some_and(|pool| pool.exempt().contains(node))
+    }
+
     /// Why another node may be down now or soon; `None` if it is up. A cordon alone does not count, because some clusters keep
     /// their control plane cordoned. Nor does a maintenance on a node that this rollout has skipped or retired
     /// (`until: Drained`).
     fn outage(&self, other: &Node) -> Option<UnavailableReason<'_>> {
         match self.activity.unavailable(other)? {
             UnavailableReason::Cordoned => None,
-            UnavailableReason::Maintenance if self.pool.exempt().contains(name_of(other)) => None,
+            UnavailableReason::Maintenance if self.is_exempt(name_of(other)) => None,
             cause => Some(cause),
         }
     }
@@ -117,7 +122,7 @@ impl QuorumChecks<'_> {
             let pods = pods?;
             // Also check that a skipped or retired node still has its etcd pod. A failed action or a drain may have removed the
             // manifest, and then there is no unready pod to show that etcd is down.
-            if self.pool.exempt().contains(other)
+            if self.is_exempt(other)
                 && !has_etcd(pods)
                 && has_etcd(pass.pods(&PodScope::OnNode(name.to_owned()))?)
             {

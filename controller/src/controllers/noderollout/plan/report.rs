@@ -79,7 +79,7 @@ impl Report<'_> {
         self.set(COMPLETE, false, reason, message);
 
         let failed = failures(rollout, &self.status.nodes);
-        let is_stopped = is_stopped(rollout, failed.len());
+        let is_stopped = is_stopped(rollout, &failed);
         let (reason, message) = if failed.is_empty() {
             ("NoFailure", "No node has failed.".to_owned())
         } else {
@@ -142,11 +142,8 @@ impl Report<'_> {
 }
 
 fn is_blocked(entry: &RolloutNode) -> bool {
-    match entry.phase {
-        Phase::Draining => !entry.reason.is_empty() && entry.reason != NodeReason::Canceled.as_str(),
-        Phase::Acting => !entry.reason.is_empty() && entry.reason != NodeReason::Action.as_str(),
-        _ => false,
-    }
+    let unremarkable = ["", NodeReason::Canceled.as_str(), NodeReason::Action.as_str()];
+    matches!(entry.phase, Phase::Draining | Phase::Acting) && !unremarkable.contains(&entry.reason.as_str())
 }
 
 fn explanation_of(entry: &RolloutNode) -> Explanation {

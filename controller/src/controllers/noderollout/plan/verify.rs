@@ -1,11 +1,12 @@
 //! The phase Verifying of a rollout's node, which follows its drain and its *action*, such as a reboot. The node, or its
 //! replacement, and the evicted workloads have to become ready.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
 use drydock_drain::rollout::{
-    RolloutNodeMetadata, entries, holds_slot, is_control_plane, is_deleting, node_to_verify, until,
+    RolloutNodeMetadata, entries, has_had_action, holds_slot, is_control_plane, is_deleting, node_to_verify,
+    until,
 };
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
@@ -35,6 +36,7 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         .node
         .is_some_and(|node| RolloutNodeMetadata::is_done(node, uid_of(rollout)));
     if is_settled && is_done {
+        // Releases before 0.12 annotated the replacement after any action.
         let is_lost = !entry.replacement.is_empty() && until(rollout) != Some(Until::Deleted);
         return Ok(attempt.enter(if is_lost { Phase::Gone } else { Phase::Done }));
     }
@@ -50,6 +52,9 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         } else {
             attempt.stay()
         });
+    }
+    if attempt.node.is_some() && entry.replacement.is_empty() && !has_had_action(entry) {
+        return Ok(attempt.ended_before_action());
     }
     if !is_retiring
         && attempt.node.is_none()
@@ -82,7 +87,11 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         Err(CheckFailure::Because(reason, explanation)) => return not_ready(attempt, &reason, explanation),
     }
     let Some(node) = attempt.node else {
-        let end = if is_retiring { Phase::Done } else { Phase::Gone };
+        let end = if is_retiring && has_had_action(entry) {
+            Phase::Done
+        } else {
+            Phase::Gone
+        };
         return Ok(if is_settled {
             attempt.enter(end)
         } else {
@@ -101,20 +110,13 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         step = step.because(NodeReason::MinReadySeconds.as_str(), message);
     }
     step.is_verified = pass.has_passed(step.entry.ready_time.as_ref(), seconds);
-    if step.is_verified && is_replacement_pending(attempt) {
+    // A replacement has not had the action, unless the action was to replace the node. A continuous rollout treats it like any
+    // other new node.
+    let stands_for_action = entry.replacement.is_empty() || until(rollout) == Some(Until::Deleted);
+    if step.is_verified && !(stands_for_action && has_had_action(entry)) {
         return Ok(attempt.enter(Phase::Gone));
     }
     Ok(step)
-}
-
-/// Whether the node is a replacement that the rollout may still have to process. The actions `reboot` and `until: Drained` never
-/// replace a node themselves, so with those actions a continuous rollout treats a replacement like any other new node.
-fn is_replacement_pending(attempt: &NodeAttempt<'_>) -> bool {
-    let (spec, entry) = (&attempt.rollout.spec, &attempt.entry);
-    let never_replaces = spec.action.reboot.is_some() || until(attempt.rollout) == Some(Until::Drained);
-    !entry.replacement.is_empty()
-        && spec.continuous == Some(true)
-        && (entry.replacement_needs_action || never_replaces)
 }
 
 fn return_seconds(attempt: &NodeAttempt<'_>) -> i32 {
@@ -146,9 +148,17 @@ fn not_ready(
 ///
 /// Prefers a new node of the same name. Otherwise picks the oldest node that the rollout selects, and that was created since the
 /// rollout last started work on the deleted node. That node must be in the control plane if the deleted node was. It must not be
-/// in `taken`, which names the nodes that the rollout's status already refers to.
+/// in `taken`, which names the nodes that `status.nodes` already refers to, nor have replaced a finished node.
 pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
+    let finished = attempt
+        .rollout
+        .status
+        .iter()
+        .flat_map(|status| &status.finished_nodes);
+    let accepted: HashMap<_, _> = finished
+        .map(|one| (one.replacement.as_str(), &one.end_time))
+        .collect();
     let is_new = |node: &&Node| {
         uid_of(*node) != entry.uid && !RolloutNodeMetadata::is_done(node, uid_of(attempt.rollout))
     };
@@ -157,6 +167,11 @@ pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>
     let others = others
         .filter(|node| node.metadata.creation_timestamp >= entry.start_time)
         .filter(|node| !was_control_plane(entry) || is_control_plane(node))
+        .filter(|node| {
+            accepted
+                .get(name_of(*node))
+                .is_none_or(|at| **at < node.metadata.creation_timestamp)
+        })
         .filter(|node| is_new(node) && !taken.contains(name_of(*node)));
     let oldest = others.min_by_key(|node| (&node.metadata.creation_timestamp, name_of(*node)));
     namesake.or(oldest).map(name_of)

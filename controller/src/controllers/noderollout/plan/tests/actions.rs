@@ -228,7 +228,7 @@ fn the_reboot_may_kill_the_job_that_causes_it() {
         let mut world = World::new(1, &job(true));
         let name = world.settle().entry("n1").job;
         assert_eq!(world.jobs[&name].spec.as_ref().unwrap().backoff_limit, Some(0));
-        world.end_job(&name, "Failed");
+        world.set_job_pod("failed").end_job(&name, "Failed");
         world.set_ready("n1", !reboots);
         let expected = if reboots {
             "n1=Acting"

@@ -340,3 +340,26 @@ fn a_node_with_a_database_follows_an_empty_one() {
     world.put_object(&member("db", "StatefulSet", 1));
     assert_eq!(world.settle().active(), ["n2"]);
 }
+
+#[test]
+fn an_earlier_outage_and_an_eviction_that_no_status_shows_yet_add_up() {
+    for has_pdb in [true, false] {
+        let mut world = World::new(
+            4,
+            &json!({"maxUnavailable": 2, "skippedNodes": ["n2", "n3", "n4"]}),
+        );
+        world.stuck = vec!["n1".to_owned(), "n2".to_owned()];
+        if has_pdb {
+            world.put_quorum("db", &[1, 2, 3, 4]);
+            world.put_budget("db", "db", [3, 2, 4]);
+        } else {
+            world.put_group("db", &[1, 2, 3, 4], &json!({"maxUnavailable": 2}));
+            world.hooks[0].status = Some(typed(json!({"slots": [{"node": "n4", "phase": "Replacing"}]})));
+        }
+        // This replica may need a volume on n2, and then a drain of n2 would keep it down.
+        world.delete_pod("db-4");
+        world.settle().delete_pod("db-1");
+        world.set_spec(&json!({"skippedNodes": ["n3", "n4"]}));
+        assert_eq!(world.settle().active(), ["n1"], "{has_pdb}");
+    }
+}

@@ -88,15 +88,58 @@ fn a_reboot_replaces_no_node() {
 }
 
 #[test]
-fn a_replacement_that_the_action_may_have_made_is_done() {
-    let acting = [until("Completed"), until("Deleted"), job()].map(|action| continuous(&action));
-    for mut world in acting
-        .into_iter()
-        .chain([continuous(&until("Deleted")).draining()])
-    {
+fn a_replacement_is_done_if_the_rollout_waits_for_the_deletion() {
+    for mut world in [
+        continuous(&until("Deleted")),
+        continuous(&until("Deleted")).draining(),
+    ] {
         world.settle().replace_first_by("new").pass(1);
         assert_eq!([world.state(), world.done()], ["", "new"]);
     }
+}
+
+#[test]
+fn a_node_that_joins_after_another_was_lost_during_its_action_gets_its_own() {
+    for action in [until("Completed"), until("Rebooted"), job()] {
+        let mut world = continuous(&action);
+        world.settle().replace_first_by("new").pass(1);
+        assert_eq!([world.state(), world.done()], ["new=Acting", ""], "{action}");
+    }
+}
+
+#[test]
+fn an_action_that_replaces_its_node_stops_at_the_first_replacement_and_after_each_retry() {
+    for action in [until("Completed"), job()] {
+        for joins_late in [false, true] {
+            let mut world = continuous(&action);
+            world.set_spec(&json!({"maxFailed": 9, "maxUnavailable": 9}));
+            let replace = |world: &mut World, old: &str, new: &str| {
+                world.pass(1).nodes.remove(old);
+                if joins_late {
+                    world.pass(1).now += 600;
+                }
+                world.add_node(new);
+                world.pass(1).state()
+            };
+            assert_eq!(replace(&mut world, "n1", "a"), "a=Acting");
+            assert_eq!(replace(&mut world, "a", "b"), "a=Failed/ReplacementDeleted");
+            assert!(world.condition(FAILED).contains("a trigger or a selector"));
+            assert_eq!(world.retry("a").state(), "b=Acting");
+            assert_eq!(replace(&mut world, "b", "c"), "b=Failed/ReplacementDeleted");
+        }
+    }
+}
+
+#[test]
+fn unrelated_losses_do_not_stop_a_rollout_whose_action_leaves_its_node_in_place() {
+    let mut world = continuous(&until("Completed"));
+    world
+        .settle()
+        .replace_first_by("a")
+        .pass(1)
+        .complete("a")
+        .add_node("n1");
+    assert_eq!(world.pass(1).replace_first_by("b").pass(1).state(), "b=Acting");
 }
 
 #[test]

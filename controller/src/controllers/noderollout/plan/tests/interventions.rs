@@ -2,29 +2,52 @@
 
 use std::sync::Arc;
 
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
 use kube::ResourceExt;
 use serde_json::json;
 
 use super::pods::job_pod_status;
 use super::world::{World, is_cordoned};
+use crate::fixtures::typed;
 
 impl World {
     /// Puts the pod of the only Job into this state.
-    fn set_job_pod(&mut self, state: &str) -> &mut Self {
+    pub(super) fn set_job_pod(&mut self, state: &str) -> &mut Self {
         let job = Arc::clone(self.jobs.values().next().unwrap());
         self.put_job_pod("job", &job, &job_pod_status(state));
         self.pass(1)
     }
 
-    fn collect_job_pod(&mut self) -> &mut Self {
+    pub(super) fn collect_job_pod(&mut self) -> &mut Self {
         self.delete_pod("job");
         self.pass(1)
     }
 
-    fn cancel(&mut self) -> &mut Self {
+    pub(super) fn cancel(&mut self) -> &mut Self {
         self.delete_rollout("r");
         self.settle()
+    }
+
+    /// Completes or deletes the maintenance, and runs the controllers.
+    pub(super) fn end_maintenance(&mut self, name: &str, is_deleted: bool) -> &mut Self {
+        let patch = if is_deleted {
+            json!({"metadata": {"deletionTimestamp": self.time()}})
+        } else {
+            json!({"spec": {"stage": "Complete"}})
+        };
+        self.patch_maintenance(name, &patch);
+        while self.maintain(name) {}
+        self.settle()
+    }
+
+    /// Puts a pod on the drained node `n1` that the drain cannot evict, as `kubectl debug` does, or removes that pod.
+    fn set_drained(&mut self, is_drained: bool) {
+        self.stuck = Vec::from_iter((!is_drained).then(|| "n1".to_owned()));
+        self.patch_maintenance(
+            &self.entry("n1").maintenance,
+            &json!({"status": {"conditions": null}}),
+        );
     }
 
     fn is_reboot_requested(&self) -> bool {
@@ -32,7 +55,7 @@ impl World {
         all.any(|one| one.annotations().contains_key(REBOOT_ANNOTATION))
     }
 
-    fn assert_returned(&self) {
+    pub(super) fn assert_returned(&self) {
         assert!(self.rollouts.is_empty(), "{}", self.state());
         assert_eq!(
             (self.leftovers(), self.nodes_where(is_cordoned)),
@@ -42,7 +65,7 @@ impl World {
 }
 
 /// Two nodes, of which `n1` has a Job whose pod is in this state.
-fn with_job(state: &str, expects_reboot: bool) -> World {
+pub(super) fn with_job(state: &str, expects_reboot: bool) -> World {
     let job = json!({"namespace": "ops", "fromCronJob": "patch", "expectReboot": expects_reboot});
     let mut world = World::new(2, &json!({"maxFailed": 1, "action": {"job": job}}));
     world.settle().set_job_pod(state);
@@ -113,27 +136,117 @@ fn a_job_that_has_ended_or_is_not_retried_keeps_its_logs() {
 }
 
 #[test]
-fn a_job_is_withdrawn_from_an_uncordoned_node_and_not_created_again() {
-    let mut world = with_job("pulling", false);
-    world.cordon("n1", false);
-    assert!(world.pass(1).collect_job_pod().jobs.is_empty());
-    world.cordon("n1", true);
-    assert_eq!(
-        (world.pass(1).jobs.len(), world.state()),
-        (0, "n1=Failed/JobFailed".to_owned())
-    );
+fn a_job_that_has_not_begun_waits_until_its_node_is_drained_again() {
+    let changes: [fn(&mut World, bool); 2] = [
+        |world, is_drained| world.cordon("n1", is_drained),
+        World::set_drained,
+    ];
+    for set_drained in changes {
+        let mut world = with_job("pulling", false);
+        let first = world.entry("n1");
+        set_drained(&mut world, false);
+        assert!(world.pass(1).jobs.is_empty());
+        set_drained(&mut world, true);
+        assert!(world.pass(1).jobs.is_empty(), "the first pod could still start");
+        assert_eq!(world.collect_job_pod().state(), "n1=Acting");
+        assert_ne!(world.entry("n1").job_uid, first.job_uid);
+        world.set_job_pod("succeeded").end_job(&first.job, "Complete");
+        assert_eq!(world.settle().state(), "n2=Acting");
+    }
 }
 
 #[test]
-fn a_job_does_not_start_on_a_new_node_of_the_same_name_or_after_somebody_elses_reboot() {
-    for change in [World::add_node, World::boot] {
-        let mut world = with_job("pulling", true);
-        let job = world.entry("n1").job;
-        change(&mut world, "n1");
-        world.put_pod("logs", "DaemonSet", "n1", false);
-        world.set_spec(&json!({"minReadySeconds": 60}));
-        assert!(world.pass(1).state().starts_with("n1=Verifying"));
-        assert!(!world.jobs.contains_key(&job));
+fn the_wait_to_be_drained_again_ends_with_the_actions_timeout() {
+    let mut world = with_job("pulling", false);
+    world.set_drained(false);
+    assert_eq!(world.pass(1).collect_job_pod().pass(1790).state(), "n1=Acting");
+    assert_eq!(world.pass(10).state(), "n1=Failed/ActionTimeout");
+    world.set_drained(true);
+    assert!(world.pass(1).jobs.is_empty());
+}
+
+#[test]
+fn a_job_does_not_start_on_a_new_node_of_the_same_name() {
+    let mut world = with_job("pulling", true);
+    let job = world.entry("n1").job;
+    world.add_node("n1");
+    world.set_spec(&json!({"minReadySeconds": 60}));
+    assert!(world.pass(1).state().starts_with("n1=Verifying"));
+    assert!(!world.jobs.contains_key(&job));
+}
+
+#[test]
+fn a_job_that_no_rollout_supervises_is_withdrawn_when_its_maintenance_ends() {
+    let restore = |world: &mut World| {
+        world.patch_rollout(
+            "r",
+            &json!({"metadata": {"annotations": {RESTORED_ANNOTATION: "then"}}}),
+        );
+    };
+    let losses: [fn(&mut World); 2] = [restore, |world| world.rollouts.clear()];
+    for lose in losses {
+        for (state, is_withdrawn) in [("pulling", true), ("failed", true), ("running", false)] {
+            for is_deleted in [false, true] {
+                let mut world = with_job(state, false);
+                let child = world.entry("n1").maintenance;
+                lose(&mut world);
+                assert_eq!(world.pass(1).jobs.len(), 1);
+                assert!(world.plan().1.is_some_and(|next| next <= world.now + 2));
+                world.end_maintenance(&child, is_deleted);
+                assert_eq!(world.jobs.is_empty(), is_withdrawn, "{state} {is_deleted}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_restored_rollout_leaves_a_node_in_service_whose_job_was_withdrawn_meanwhile() {
+    let mut world = with_job("pulling", false);
+    world.patch_rollout(
+        "r",
+        &json!({"metadata": {"annotations": {RESTORED_ANNOTATION: "then"}}}),
+    );
+    world.complete("n1").collect_job_pod();
+    world.patch_rollout("r", &json!({"metadata": {"annotations": null}}));
+    assert_eq!(world.pass(1).state(), "n1=Failed/MaintenanceEnded n2=Acting");
+}
+
+#[test]
+fn a_job_is_not_suspended_and_replaces_no_pod_that_is_still_terminating() {
+    for expects_reboot in [false, true] {
+        let job = json!({"namespace": "ops", "fromCronJob": "patch", "expectReboot": expects_reboot});
+        let mut world = World::new(1, &json!({"action": {"job": job}}));
+        let spec = json!({"suspend": true, "podReplacementPolicy": "TerminatingOrFailed", "template": {}});
+        world.template = Some(typed(json!({"spec": spec})));
+        let spec = world.settle().jobs.values().next().unwrap().spec.clone().unwrap();
+        assert_eq!(
+            (spec.suspend, spec.pod_replacement_policy.as_deref()),
+            (None, Some("Failed"))
+        );
+    }
+}
+
+#[test]
+fn a_retry_deletes_the_old_job_whose_pod_fills_the_quota() {
+    let mut world = with_job("pulling", false);
+    let template = world.pass(1801).template.take();
+    assert!(world.retry("n1").jobs.is_empty());
+    assert!(world.blocked().starts_with("JobTemplate"));
+    world.template = template;
+    assert_eq!(world.collect_job_pod().state(), "n1=Acting");
+}
+
+#[test]
+fn a_node_whose_maintenance_is_deleted_waits_two_minutes_for_its_reboot() {
+    let mut external = World::new(1, &json!({"action": {"external": {"until": "Rebooted"}}}));
+    external.settle();
+    for mut world in [with_reboot(), external] {
+        let child = world.pass(600).entry("n1").maintenance;
+        world.end_maintenance(&child, true);
+        assert!(world.maintenances.is_empty());
+        assert_eq!(world.pass(120).state(), "n1=Acting");
+        assert_eq!(world.plan().1, Some(world.now + 1));
+        assert_eq!(world.pass(1).state(), "n1=Failed/MaintenanceEnded");
     }
 }
 

@@ -1,4 +1,5 @@
 mod actions;
+mod begun;
 mod budgets;
 mod churn;
 mod failures;
@@ -8,6 +9,8 @@ mod lagging;
 mod pods;
 mod postponed;
 mod quorum;
+mod record;
+mod released;
 mod sizes;
 mod starts;
 mod trigger_simulation;

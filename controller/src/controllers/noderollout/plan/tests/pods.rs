@@ -115,6 +115,7 @@ impl World {
         } else {
             self.index.pod_changed(&change);
             self.workloads.pod_changed(&change);
+            self.job_pods.pod_changed(&change);
         }
     }
 

@@ -289,3 +289,74 @@ fn a_terminating_replica_keeps_the_next_node_from_starting() {
     terminate(world.settle(), "web-1");
     assert_eq!(world.complete("n1").state(), "n1=Verifying/WorkloadNotReady");
 }
+
+#[test]
+fn a_node_that_is_returned_while_it_waits_for_the_quorum_fails_and_never_enters_acting() {
+    for until in ["Completed", "Rebooted", "Deleted"] {
+        for has_quorum_again in [false, true] {
+            let mut world = control_plane("etcd", &json!({"action": {"external": {"until": until}}}));
+            world.stuck = vec!["n1".to_owned()];
+            world.settle().put_static_pod("n3", false);
+            world.stuck.clear();
+            assert_eq!(world.settle().state(), "n1=Draining/ControlPlane");
+            world.put_static_pod("n3", has_quorum_again);
+            assert_eq!(
+                world.complete("n1").state(),
+                "n1=Failed/MaintenanceEnded",
+                "{until}"
+            );
+            assert!(!world.events.contains(&"NodeDrained"));
+        }
+    }
+}
+
+#[test]
+fn a_reboot_during_the_wait_for_the_quorum_is_not_the_external_action() {
+    let mut world = control_plane("etcd", &json!({"action": {"external": {"until": "Rebooted"}}}));
+    world.stuck = vec!["n1".to_owned()];
+    world.settle().put_static_pod("n3", false);
+    world.stuck.clear();
+    world.settle().boot("n1");
+    world.put_static_pod("n3", true);
+    assert_eq!(world.settle().pass(60).state(), "n1=Acting");
+}
+
+#[test]
+fn the_quorum_is_checked_until_a_container_starts_also_after_a_timeout_or_without_the_rollout() {
+    let job = json!({"namespace": "ops", "fromCronJob": "patch", "expectReboot": true});
+    let waits: [fn(&mut World); 3] = [|_| {}, |world| world.now += 1801, |world| world.rollouts.clear()];
+    for (index, wait) in waits.into_iter().enumerate() {
+        for (state, is_withdrawn) in [("pulling", true), ("running", false)] {
+            let mut world = control_plane("etcd", &json!({"action": {"job": job}}));
+            wait(world.settle().set_job_pod(state));
+            assert_eq!(world.settle().jobs.len(), 1);
+            if is_withdrawn {
+                assert!(world.plan().1.is_some_and(|next| next <= world.now + 2));
+            }
+            world.put_static_pod("n3", false);
+            assert_eq!(world.pass(1).jobs.is_empty(), is_withdrawn, "{index} {state}");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_was_withdrawn_for_the_quorum_runs_when_the_member_is_back() {
+    let mut world = store(
+        3,
+        &json!({"action": {"job": {"namespace": "ops", "fromCronJob": "patch"}}}),
+    );
+    world.settle().set_job_pod("pulling").set_ready("n3", false);
+    assert_eq!(world.pass(1).collect_job_pod().state(), "n1=Acting/OwnStore");
+    assert!(world.jobs.is_empty());
+    world.set_ready("n3", true);
+    assert_eq!(world.pass(1).jobs.len(), 1);
+}
+
+#[test]
+fn the_quorum_is_checked_until_a_plugin_claims_the_node() {
+    for (claim, expected) in [(None, "n1=Acting/ControlPlane"), (Some("started"), "n1=Acting")] {
+        let mut world = control_plane("etcd", &json!({}));
+        world.use_exec().report_exec(claim).put_static_pod("n3", false);
+        assert_eq!(world.pass(1).state(), expected);
+    }
+}

@@ -31,6 +31,7 @@ use crate::controllers::noderollout::children::{
     drained_since, has_finalizer, is_ended, name_of, node_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::evaluator::{TriggerEvaluator, sources};
+use crate::controllers::noderollout::job_pods::JobPods;
 use crate::controllers::noderollout::model::{
     Cluster, Explanation, LiveReads, NodeDetails, Plan, Read, Write,
 };
@@ -63,6 +64,7 @@ pub(super) struct World {
     pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
     pub(super) index: ClusterIndex,
     pub(super) workloads: WorkloadPodCounts,
+    pub(super) job_pods: JobPods,
     labels: RequestLabels,
     /// The result of each read of the gates on objects and on Prometheus: the gate that fails, or `None` if all pass.
     pub(super) closed_gate: Option<Explanation>,
@@ -320,6 +322,7 @@ impl World {
             selectors: &Selectors::default(),
             hooks: &hooks,
             workloads: &self.workloads,
+            job_pods: &self.job_pods,
             own: &self.own,
             watch_failure: self.watch_failure.clone(),
             is_node_cache_current: false,
@@ -378,13 +381,13 @@ impl World {
                 let cordoned = self.nodes.iter().filter(|(_, node)| is_cordoned(node));
                 live.cordoned = Some(cordoned.map(|(name, _)| name.clone()).collect());
             }
-            Read::Jobs(uid) => {
+            Read::Jobs(scope) => {
                 let own = self
                     .jobs
                     .iter()
-                    .filter(|(name, _)| name.starts_with(&format!("{uid}-")));
+                    .filter(|(name, _)| name.starts_with(&format!("{}-", scope.rollout)));
                 let own = own.map(|(_, job)| Job::clone(job)).collect();
-                live.jobs.insert(uid, Ok(own));
+                live.jobs.insert(scope, Ok(own));
             }
             Read::Template(uid) => drop(
                 live.templates
@@ -445,9 +448,7 @@ impl World {
             Call::Write(_, Write::DeleteMaintenance { name, .. }) => {
                 self.patch_maintenance(&name, &json!({"metadata": {"deletionTimestamp": self.time()}}));
             }
-            Call::Write(_, Write::Reboot { name, patch } | Write::ChangeOptions { name, patch }) => {
-                self.patch_maintenance(&name, &patch)
-            }
+            Call::Write(_, Write::PatchMaintenance { name, patch }) => self.patch_maintenance(&name, &patch),
             Call::Write(_, Write::CreateJob(mut job)) => {
                 let name = name_of(&*job).to_owned();
                 job.metadata.uid = Some(self.next());
@@ -583,6 +584,10 @@ fn calls(plan: Plan<'_>) -> Vec<Call> {
                 .map(|write| Call::Write(name.to_owned(), write)),
         );
     }
+    calls.extend(plan.orphaned_jobs.into_iter().map(|(namespace, name)| {
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        Call::Write(String::new(), Write::DeleteJob { namespace, name })
+    }));
     let nodes = plan.nodes.into_iter();
     calls.extend(nodes.map(|(node, patch)| Call::Node(name_of(node).to_owned(), patch)));
     calls

@@ -1,0 +1,155 @@
+//! Tests that a rollout whose status release 0.11.0 has stored finishes, and repeats no action.
+
+use std::sync::Arc;
+
+use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::world::World;
+use crate::fixtures::typed;
+
+/// The fields that 0.11.0 stored in the status, and in an item of `status.nodes`.
+const STATUS_FIELDS: &str = "observedGeneration counts nodes nextWindow jobTemplateHash conditions breaker blockedCause \
+    blockedGate stillTriggeredNodes";
+const ENTRY_FIELDS: &str = "name uid phase startTime phaseTime maintenance job bootID readyTime reason message \
+    maintenanceUID jobUID replacement workloads readyAtStart cause gate replacementNeedsAction";
+
+impl World {
+    /// Reduces the status to what 0.11.0 would have stored.
+    fn store_as_released(&mut self) -> &mut Self {
+        let keep = |object: &mut Value, fields: &str| {
+            let fields: Vec<_> = fields.split_whitespace().collect();
+            object
+                .as_object_mut()
+                .unwrap()
+                .retain(|name, _| fields.contains(&name.as_str()));
+        };
+        let mut rollout = json!(*self.rollouts["r"]);
+        keep(&mut rollout["status"], STATUS_FIELDS);
+        for entry in rollout["status"]["nodes"].as_array_mut().unwrap() {
+            keep(entry, ENTRY_FIELDS);
+        }
+        self.rollouts.insert("r".to_owned(), Arc::new(typed(rollout)));
+        self
+    }
+}
+
+fn until(until: &str) -> Value {
+    json!({"external": {"until": until}})
+}
+
+fn job(expects_reboot: bool) -> Value {
+    json!({"job": {"namespace": "ops", "fromCronJob": "patch", "expectReboot": expects_reboot}})
+}
+
+type Change = fn(&mut World);
+
+/// Each kind of action, with what begins it and what ends it.
+fn actions() -> [(Value, Change, Change); 7] {
+    let complete: Change = |world| {
+        world.patch_maintenance(
+            &world.entry("n1").maintenance,
+            &json!({"spec": {"stage": "Complete"}}),
+        );
+    };
+    let boot: Change = |world| world.boot("n1");
+    [
+        (until("Completed"), |_| {}, complete),
+        (until("Rebooted"), |_| {}, boot),
+        (until("Deleted"), |_| {}, |world| world.add_node("n1")),
+        (json!({"reboot": {}}), |_| {}, boot),
+        (
+            until("Completed"),
+            |world| {
+                world.use_exec().report_exec(Some("started"));
+            },
+            |world| {
+                let patch = json!({"metadata": {"annotations": {"noderollout.coordination.k8s.io/exec": "succeeded"}}});
+                world.patch_maintenance(&world.entry("n1").maintenance, &patch);
+            },
+        ),
+        (
+            job(false),
+            |world| {
+                world.set_job_pod("running");
+            },
+            |world| world.end_job(&world.entry("n1").job, "Complete"),
+        ),
+        (
+            job(true),
+            |world| {
+                world.set_job_pod("failed");
+            },
+            boot,
+        ),
+    ]
+}
+
+#[test]
+fn a_node_finishes_with_one_action_in_whichever_phase_the_upgrade_finds_it() {
+    for moment in ["draining", "waiting", "acting", "acted", "verifying"] {
+        for (index, (action, begin, end)) in actions().into_iter().enumerate() {
+            let mut world = World::new(1, &json!({"action": action, "minReadySeconds": 60}));
+            let upgrade = |world: &mut World, now: &str| {
+                if now == moment {
+                    world.store_as_released();
+                }
+                world.pass(1);
+            };
+            world.add_agent("n1");
+            world.stuck = vec!["n1".to_owned()];
+            upgrade(world.settle(), "draining");
+            world.stuck.clear();
+            upgrade(world.settle(), "waiting");
+            begin(&mut world);
+            upgrade(&mut world, "acting");
+            assert_eq!(world.state(), "n1=Acting", "{moment} {index}");
+            let created = world.created.clone();
+            end(&mut world);
+            upgrade(&mut world, "acted");
+            let mut children = world.maintenances.values();
+            assert!(children.all(|one| !one.annotations().contains_key(REBOOT_ANNOTATION)));
+            upgrade(&mut world, "verifying");
+            assert_eq!(
+                (
+                    world.pass(61).pass(61).condition(COMPLETE).as_str(),
+                    &world.created
+                ),
+                ("Complete: Nodes: 1 done, 0 skipped, 0 gone.", &created),
+                "{moment} {index}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_stored_node_whose_pod_still_waits_is_not_done_by_somebody_elses_reboot() {
+    let mut world = World::new(1, &json!({"action": job(true)}));
+    world
+        .settle()
+        .set_job_pod("pulling")
+        .store_as_released()
+        .boot("n1");
+    assert_eq!(
+        (world.pass(1).state().as_str(), world.jobs.len()),
+        ("n1=Acting", 1)
+    );
+}
+
+#[test]
+fn a_stored_node_that_reached_verifying_without_its_command_fails() {
+    let mut world = World::new(1, &json!({}));
+    let mut entry = json!(world.use_exec().store_as_released().entry("n1"));
+    entry["phase"] = json!("Verifying");
+    world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
+    assert_eq!(world.complete("n1").state(), "n1=Failed/MaintenanceEnded");
+}
+
+#[test]
+fn a_stored_node_that_failed_for_lack_of_a_replacement_is_done_after_a_retry() {
+    let mut world = World::new(1, &json!({"action": until("Deleted")}));
+    world.settle().nodes.clear();
+    world.settle().pass(901).store_as_released().add_node("late");
+    assert_eq!(world.retry("n1").done_count(), 1);
+}
