@@ -109,6 +109,10 @@ pub struct RolloutStatusFlags {
     /// Watch until the rollout is complete or has failed. Without a name, watch until Ctrl-C.
     #[arg(short, long, switch())]
     pub watch: bool,
+    /// List each node of the rollout: its outcome, when its drain and its action began and ended, the action's result, and its
+    /// boot ID and versions before and after.
+    #[arg(long, switch(), requires = "name", conflicts_with = "watch")]
+    pub nodes: bool,
     /// How long to watch, such as 90s or 1h; 0 watches forever.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires_all = ["watch", "name"])]
     pub timeout: Duration,

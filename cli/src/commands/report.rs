@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout::NodeRollout;
+use drydock_client::noderollout::{Counts, NodeRollout};
 use drydock_drain::history::{
     CONFIG_MAP, DEFAULT_PERIOD, HEARTBEAT, History, LEASE, RETENTION, StoreLoss, UnreadableHistory,
     WATERMARK_ANNOTATION, Watermark,
@@ -17,6 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
 use kube::ResourceExt as _;
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::installation;
@@ -29,10 +30,13 @@ use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
 use crate::output::print_as_or;
 use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
+use crate::rollout;
 use crate::terminal::{Terminal, note, printable};
 
 /// The timeout for reading the history at the end of a drain.
 const EPILOGUE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for reading a rollout, since the report has to work while Drydock's server is down.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the controller's history recorder to catch up. With the default timing of leader election, this is longer
 /// than a change of leader takes.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -52,6 +56,7 @@ pub(super) async fn run(
         .map(|period| SignedDuration::try_from(period).unwrap_or(RETENTION));
     let reading = Box::pin(read_current(session, clock)).await?;
     let report = of_reading(&reading, subject.clone(), namespace, period);
+    let counts = rollout_counts(session, subject.as_ref()).await;
     if let Some(subject) = subject.filter(|_| report.drains.is_empty())
         && is_unknown(session, subject.name()).await
     {
@@ -69,10 +74,31 @@ pub(super) async fn run(
             printable(name)
         )));
     }
-    print_as_or(flags.output, &report, || {
+    let report = &report;
+    print_as_or(flags.output, &Output { report, counts }, || {
         let is_wide = flags.output == Some(Format::Wide);
-        text::render(&report, is_wide, Terminal::size().0, Terminal::detect().colour)
+        let progress = counts.map(|counts| format!("Rollout: {}.\n", rollout::text::counts(&counts)));
+        progress.unwrap_or_default()
+            + &text::render(report, is_wide, Terminal::size().0, Terminal::detect().colour)
     })
+}
+
+#[derive(Serialize)]
+struct Output<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    /// The counts of the rollout that the report is about. The history has only the drains, which say nothing about the action.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counts: Option<Counts>,
+}
+
+/// `None` unless the subject is a rollout that still exists, and Drydock's server responds.
+async fn rollout_counts(session: &Session, subject: Option<&ReportSubject>) -> Option<Counts> {
+    let (ReportSubject::Rollout(name) | ReportSubject::Named(name)) = subject? else {
+        return None;
+    };
+    let read = Box::pin(session.find::<NodeRollout>(None, name));
+    Some(within(ROLLOUT_TIMEOUT, read).await?.ok()??.status?.counts)
 }
 
 /// Builds a report from the history as it is now, without waiting for the recorder to catch up.

@@ -1,4 +1,5 @@
-//! Warns that a node returns to service while the Job of a NodeRollout still works on it.
+//! Warns that a node returns to service while the Job of a NodeRollout, or the command of `rollout start --exec`, still works
+//! on it.
 //!
 //! The controller deletes such a Job only if no pod of it is working. This module reads pods, because the roles for people do not
 //! cover Jobs.
@@ -8,7 +9,7 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{JOB_ANNOTATION, NAME_LABEL, UID_LABEL};
 use drydock_drain::pod_fields;
-use drydock_drain::rollout::PodProgress;
+use drydock_drain::rollout::{ExecState, PodProgress};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
@@ -19,8 +20,9 @@ use crate::concurrent::try_flat;
 use crate::error::Error;
 use crate::terminal::{note, printable};
 
-/// Warns of the working Jobs on the nodes of these maintenances.
+/// Warns of the working Jobs and commands on the nodes of these maintenances.
 pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]) {
+    print(Ok(maintenances.iter().filter_map(running_command).collect()));
     let with_job = maintenances.iter();
     let with_job = with_job.filter(|one| one.annotations().contains_key(JOB_ANNOTATION));
     let found = async {
@@ -39,6 +41,17 @@ pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]
 /// not working yet.
 pub(super) async fn warn_on(session: &Session, node: &str) {
     print(warnings(session, &BTreeSet::from([node.to_owned()]), is_unfinished).await);
+}
+
+fn running_command(maintenance: &NodeMaintenance) -> Option<String> {
+    let rollout = maintenance.labels().get(NAME_LABEL)?;
+    (ExecState::of(maintenance) == ExecState::Running).then(|| {
+        format!(
+            "the command of the rollout {rollout} may still be working on the node of maintenance {}, and may reboot the node \
+             or restart its services. Returning the node to service does not stop the command, and does not make the node done.",
+            maintenance.name_any()
+        )
+    })
 }
 
 fn is_unfinished(pod: &Pod) -> bool {
@@ -100,6 +113,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_command_without_an_exit_code_is_worth_a_warning() {
+        use drydock_client::noderollout::{EXEC_ANNOTATION, FAILED_ANNOTATION};
+
+        for (annotations, warns) in [
+            (json!({}), false),
+            (json!({EXEC_ANNOTATION: "started 1"}), true),
+            (json!({EXEC_ANNOTATION: "succeeded"}), false),
+            (
+                json!({EXEC_ANNOTATION: "started 1", FAILED_ANNOTATION: "exit 1"}),
+                false,
+            ),
+        ] {
+            let metadata = json!({"name": "m", "labels": {NAME_LABEL: "r"}, "annotations": annotations});
+            let maintenance = crate::api::typed(json!({"metadata": metadata})).unwrap();
+            assert_eq!(running_command(&maintenance).is_some(), warns, "{annotations}");
+        }
+    }
 
     #[tokio::test]
     async fn only_the_unfinished_pods_of_a_returned_node_are_named() {

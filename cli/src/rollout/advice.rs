@@ -9,12 +9,14 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
-    BlockedReason, Cause, Gate, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, TRIGGER_GUARD, Until,
+    BlockedReason, Cause, EXEC_ANNOTATION, EXEC_SUCCEEDED, Gate, GateTime, NodeReason, NodeRollout, Phase,
+    RolloutNode, TRIGGER_GUARD, Until,
 };
 use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, legacy_messages,
+    uses_exec,
 };
 use drydock_drain::shell::job_log;
 use jiff::Timestamp;
@@ -22,7 +24,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
 use super::progress::{RolloutProgress, RolloutState};
-use super::settings::{kubectl_arguments, uses_exec};
+use super::settings::kubectl_arguments;
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
 
@@ -168,6 +170,29 @@ fn look_at(node: &RolloutNode) -> Option<Advice> {
         format!("{text} {}:", node.name),
         format!("{command}{}", quoted(&node.name)),
     ))
+}
+
+/// The command by which a person says that the command of `rollout start --exec` has succeeded on the node.
+pub(crate) fn report_success(node: &RolloutNode) -> String {
+    let maintenance = quoted(&node.maintenance);
+    format!(
+        "kubectl annotate nodemaintenances.coordination.k8s.io {maintenance} {EXEC_ANNOTATION}={EXEC_SUCCEEDED} --overwrite"
+    )
+}
+
+fn awaits_command(node: &RolloutNode) -> Advice {
+    let name = &node.name;
+    let text = if node.action_start_time.is_some() {
+        format!(
+            "rollout start --exec has started its command for {name}, and has not reported the exit code. If that plugin has \
+             died, and you know that the command has succeeded:"
+        )
+    } else {
+        format!(
+            "{name} is drained, and waits for you to repeat rollout start --exec. If you have done the work yourself:"
+        )
+    };
+    with_command(text, report_success(node))
 }
 
 fn still_triggered(name: &str) -> Advice {
@@ -477,14 +502,20 @@ impl RolloutAdviser<'_> {
             .take(MOST_NODES)
         {
             let name = &node.name;
+            if node.reason == NodeReason::ReplacementDeleted.as_str() {
+                advice.push(with_command(
+                    "If the action replaces its node, cancel the rollout. Start one with a trigger or a selector that the \
+                     replacements do not match, or with --until deleted:",
+                    self.command("cancel"),
+                ));
+            }
             // An empty `maintenance` means that the Node was deleted: the controller clears that field if a failed node no longer
             // exists.
             if node.maintenance.is_empty() {
                 advice.extend(self.logs(node));
                 advice.push(with_command(
                     format!("Node {name} was deleted. Once you know why the node failed, retry: the rollout checks the node's \
-                        workloads again, and continues. A node that has joined since may then count as the replacement, and \
-                        miss the action:"),
+                        workloads again, and continues:"),
                     self.on_node("retry", name),
                 ));
                 advice.push(with_command(
@@ -523,15 +554,12 @@ impl RolloutAdviser<'_> {
         let Some(external) = &self.rollout.spec.action.external else {
             return self.logs(node);
         };
+        if uses_exec(self.rollout) && node.action_end_time.is_none() {
+            return Some(awaits_command(node));
+        }
         match external.until {
             Until::Completed => Some(with_command(
-                if uses_exec(self.rollout) {
-                    format!(
-                        "{name} is drained, and waits for rollout start --exec. If you have done the work yourself:"
-                    )
-                } else {
-                    format!("{name} is drained, and waits for your work. When that is done:")
-                },
+                format!("{name} is drained, and waits for your work. When that is done:"),
                 format!("kubectl drydock complete nm/{}", quoted(&node.maintenance)),
             )),
             Until::Rebooted => Some(text_only(format!(

@@ -4,6 +4,7 @@ pub(crate) mod advice;
 pub(crate) mod job_selector;
 pub(crate) mod preview;
 pub(crate) mod progress;
+pub(crate) mod record;
 pub(crate) mod settings;
 pub(crate) mod text;
 

@@ -3,7 +3,7 @@
 //! The trigger is a condition that a node must match to be drained. A gate is a check that must pass before or after each node.
 
 use drydock_client::nodemaintenance::LoadBalancers;
-use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRollout, NodeRolloutSpec, Trigger};
+use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRolloutSpec, Trigger};
 use drydock_drain::times;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
@@ -11,17 +11,8 @@ use serde::Serialize;
 use crate::terminal::quoted;
 use crate::trigger::short_form;
 
-/// The annotation that `rollout start --exec COMMAND` puts on a rollout, so that the plugin's later advice can mention `--exec`.
-/// `COMMAND` is not stored.
-pub(crate) const USES_EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/uses-exec";
-
 /// The `name` of the [`Setting`] that describes the trigger.
 pub(super) const TRIGGER: &str = "Trigger";
-
-pub(crate) fn uses_exec(rollout: &NodeRollout) -> bool {
-    let mut annotations = rollout.metadata.annotations.iter();
-    annotations.any(|all| all.contains_key(USES_EXEC_ANNOTATION))
-}
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Setting {

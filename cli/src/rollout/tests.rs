@@ -658,3 +658,35 @@ fn nobody_is_sent_to_look_at_a_failed_node_that_is_deleted() {
         assert_eq!((has("get node"), has("rollout retry")), (is_shown, true));
     }
 }
+
+#[test]
+fn a_node_that_waits_for_a_command_is_finished_by_the_annotation_and_not_by_complete() {
+    use drydock_client::noderollout::USES_EXEC_ANNOTATION;
+
+    for (start, words) in [
+        (None, "repeat rollout start --exec"),
+        (Some(EARLIER), "has started its command"),
+    ] {
+        let node = merged(
+            &entry("a", "Acting", "Action", ""),
+            &json!({"actionStartTime": start}),
+        )
+        .unwrap();
+        let rollout = rollout(&json!({
+            "metadata": {"annotations": {USES_EXEC_ANNOTATION: "true"}},
+            "spec": {"action": {"reboot": null, "external": {}}}, "status": {"nodes": [node]},
+        }));
+        let advice = advise(
+            &rollout,
+            &RolloutProgress::of(&rollout),
+            &SkippableNodes::default(),
+            now(),
+        );
+        let advice = json!(advice).to_string();
+        let command = "kernel-a noderollout.coordination.k8s.io/exec=succeeded --overwrite";
+        assert!(
+            advice.contains(words) && advice.contains(command) && !advice.contains("complete"),
+            "{advice}"
+        );
+    }
+}

@@ -277,7 +277,8 @@ fn done_and_untriggered(counts: &Counts) -> i32 {
         .saturating_sub(counts.still_triggered.unwrap_or_default())
 }
 
-fn counts(counts: &Counts) -> String {
+/// The counts in words.
+pub(crate) fn counts(counts: &Counts) -> String {
     let nodes = if counts.total == 1 { "node" } else { "nodes" };
     let mut parts = vec![format!(
         "{} of {} {nodes} done",
@@ -319,7 +320,7 @@ fn blocked_for(blocked: &Blocked, now: Timestamp) -> String {
 }
 
 /// The node's reason, or an empty string if the reason only repeats the phase.
-fn reason_of(node: &RolloutNode) -> &str {
+pub(super) fn reason_of(node: &RolloutNode) -> &str {
     if node.reason == NodeReason::Action.as_str() {
         ""
     } else {

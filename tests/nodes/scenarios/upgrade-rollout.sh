@@ -54,6 +54,8 @@ step "The surge and the rollout end, and each node was rebooted once"
 open_gates single
 eventually 480 prints 3 rollout_status kernel .counts.done
 for node in n1 n2 n3; do prints 1 reboots_of $node; done
+show kubectl drydock rollout status kernel --nodes
+kubectl drydock rollout status kernel --nodes -o json | jq -e '[.nodes[].outcome] == ["Done", "Done", "Done"]'
 eventually 120 is_settled single
 prints "" kubectl get events --field-selector reason=SurgeAborted -o name
 prints "" surged_pod

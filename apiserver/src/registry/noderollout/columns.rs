@@ -25,7 +25,7 @@ pub(super) const COLUMNS: [Column; 10] = [
     Column::new(
         "Done",
         ColumnType::String,
-        "The number of members that are done or gone, of all members.",
+        "The number of members that are done, of all members.",
     ),
     Column::new(
         "Active",
@@ -62,7 +62,7 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
         let cured = counts
             .done
             .saturating_sub(counts.still_triggered.unwrap_or_default());
-        format!("{}/{}", cured.saturating_add(counts.gone), counts.total)
+        format!("{cured}/{}", counts.total)
     });
     let condition = [COMPLETE, FAILED, BLOCKED].into_iter().find_map(|type_| {
         let mut conditions = status.conditions.iter();

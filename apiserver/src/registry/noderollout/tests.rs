@@ -354,6 +354,14 @@ fn the_status_is_capped() {
             "status.counts.stillTriggered status.stillTriggeredNodes[1]",
         ),
         (
+            json!({"finishedNodes": [{"name": "a b", "outcome": "Lost", "actionResult": "Fine"}], "outcomes": [{"outcome": "Lost"}]}),
+            "status.finishedNodes[0].name status.finishedNodes[0].outcome status.finishedNodes[0].actionResult status.outcomes[0].outcome",
+        ),
+        (
+            json!({"finishedNodes": vec![json!({"name": "a", "outcome": "Done"}); 501]}),
+            "status.finishedNodes",
+        ),
+        (
             json!({"blockedCause": "Fate", "blockedGate": "a b",
                 "nodes": [{"name": "a", "uid": "u", "phase": "Acting", "cause": "Fate", "gate": "a b"}]}),
             "status.nodes[0].cause status.nodes[0].gate status.blockedCause status.blockedGate",
@@ -378,7 +386,7 @@ fn a_row_shows_progress_and_why_the_rollout_waits() {
         json!(["a", "Reboot", "Pending", "", null, null, "", "", ""])
     );
     object["status"] = json!({"observedGeneration": 1, "nextWindow": "2026-01-03T21:00:00Z",
-        "counts": {"total": 5, "done": 2, "active": 1}, "nodes": [{"name": "n3", "phase": "Acting"}],
+        "counts": {"total": 5, "done": 2, "active": 1, "gone": 1}, "nodes": [{"name": "n3", "phase": "Acting"}],
         "conditions": [{"type": "Blocked", "status": "True", "reason": "Window", "message": "Closed.",
             "lastTransitionTime": "2026-01-01T00:00:00Z"}]});
     assert_eq!(

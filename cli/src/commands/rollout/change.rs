@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::{NodeRollout, Phase, Retry};
 use drydock_drain::nodes::NodeSelection;
-use drydock_drain::rollout::{entries, is_retried};
+use drydock_drain::rollout::{entries, is_retried, uses_exec};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::follow::{RolloutGoal, follow};
-use super::read::strip_kind_prefix;
+use super::read::{record, strip_kind_prefix};
 use crate::api::{Session, typed};
 use crate::args::{RolloutTarget, WaitFlags, node_name};
 use crate::commands::read;
@@ -26,7 +26,6 @@ use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print_as_or};
 use crate::rollout::progress::{RolloutProgress, RolloutState};
-use crate::rollout::settings::uses_exec;
 use crate::terminal::{note, printable, quoted};
 
 /// How many times a patch is retried after a conflict. Each status update by the controller can cause one.
@@ -166,7 +165,7 @@ fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error>
         name: node.name.clone(),
         start_time: node.start_time.clone(),
     });
-    // Keep the retries that are running. If the rollout is canceled, `rollout start --exec` looks here for the nodes that have
+    // Keep the retries that are running. If the rollout is canceled, the controller looks here for the nodes that have
     // failed before, and leaves those nodes cordoned.
     let running: BTreeSet<&str> = [Phase::Draining, Phase::Acting, Phase::Verifying]
         .into_iter()
@@ -247,6 +246,12 @@ pub(super) async fn cancel(
 ) -> Result<(), Error> {
     let name = strip_kind_prefix(&target.name);
     let rollout: NodeRollout = session.get(None, name).await?;
+    // The record is deleted with the rollout.
+    let record = record(session, &rollout).await;
+    note(&record.heading());
+    for line in record.loose_ends() {
+        note(&line);
+    }
     session.delete(&rollout).await?;
     report(target, &json!(rollout), "canceled")?;
     let progress = RolloutProgress::of(&rollout);
@@ -255,7 +260,7 @@ pub(super) async fn cancel(
         .in_phase(Phase::Acting)
         .map(|node| node.name.clone())
         .collect();
-    if rollout.spec.action.external.is_some() {
+    if rollout.spec.action.external.is_some() && !uses_exec(&rollout) {
         for node in progress.in_phase(Phase::Acting) {
             let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
             note(&format!(
@@ -313,7 +318,7 @@ mod tests {
 
     #[test]
     fn only_a_running_rollout_that_uses_exec_reminds_of_it() {
-        let key = crate::rollout::settings::USES_EXEC_ANNOTATION;
+        let key = drydock_client::noderollout::USES_EXEC_ANNOTATION;
         for (key, paused, reminds) in [(key, false, true), (key, true, false), ("other", false, false)] {
             let spec = json!({"action": {"external": {}}, "paused": paused});
             let rollout = typed(json!({"metadata": {"annotations": {key: "true"}}, "spec": spec})).unwrap();

@@ -2,8 +2,8 @@
 //!
 //! The rollout creates one NodeMaintenance for each attempt on a node. Before this process starts the command, it reserves that
 //! maintenance by annotating it with a conditional write. The process later records the command's outcome in an annotation of the
-//! same maintenance. No other process takes over a reservation if this process dies. With `--until completed` (the default), the
-//! node then stays cordoned, and fails when the rollout's action times out.
+//! same maintenance. No other process takes over a reservation if this process dies. The node then stays cordoned, and fails when
+//! the rollout's action times out, unless a person records the command's success.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
@@ -11,10 +11,13 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{
-    EXEC_ANNOTATION, FAILED_ANNOTATION, NodeRollout, Phase, RolloutNode, UID_LABEL, Until,
+    EXEC_ANNOTATION, EXEC_SUCCEEDED, FAILED_ANNOTATION, NodeReason, NodeRollout, Phase, RolloutNode,
+    UID_LABEL, Until,
 };
-use drydock_drain::rollout::{entries, has_failed_before, until};
+use drydock_drain::reboots::userspace_boot_id;
+use drydock_drain::rollout::{entries, until};
 use drydock_machinery::clock::Clock;
+use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -25,10 +28,9 @@ use crate::commands::interrupt::interruptible;
 use crate::commands::maintenance::has_ended;
 use crate::commands::wait::{Poller, REPEAT};
 use crate::error::Error;
+use crate::rollout::advice::report_success;
 use crate::terminal::note;
 
-/// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Until then, the value identifies the plugin's process.
-const SUCCEEDED: &str = "succeeded";
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the command for the nodes of one rollout.
@@ -76,7 +78,7 @@ fn next_step(rollout: &NodeRollout, maintenance: &NodeMaintenance, process_token
     }
     match annotations.get(EXEC_ANNOTATION).map(String::as_str) {
         None => ExecStep::Reserve,
-        Some(SUCCEEDED) => ExecStep::Nothing,
+        Some(EXEC_SUCCEEDED) => ExecStep::Nothing,
         Some(found) if found == process_token => ExecStep::Start,
         Some(_) => ExecStep::StartedElsewhere,
     }
@@ -90,7 +92,7 @@ fn acting(rollout: &NodeRollout) -> impl Iterator<Item = &RolloutNode> {
 /// The merge patch that records the command's outcome. Success also completes the maintenance, but only if the rollout still
 /// waits for the maintenance to be completed: a node that has failed meanwhile stays cordoned.
 fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure: Option<&str>) -> Value {
-    let (key, value) = failure.map_or((EXEC_ANNOTATION, SUCCEEDED), |why| (FAILED_ANNOTATION, why));
+    let (key, value) = failure.map_or((EXEC_ANNOTATION, EXEC_SUCCEEDED), |why| (FAILED_ANNOTATION, why));
     let metadata = json!({"uid": maintenance.metadata.uid, "annotations": {key: value}});
     let waits = |rollout: &NodeRollout| {
         until(rollout) == Some(Until::Completed)
@@ -129,13 +131,11 @@ impl<'a> ExecRunner<'a> {
     /// Records the outcomes of the commands that have exited, and starts the command for each newly drained node.
     pub(super) async fn step(&mut self, rollout: &NodeRollout) -> Result<(), Error> {
         self.record().await?;
-        if rollout.uid() != self.rollout.uid() {
+        if rollout.uid() != self.rollout.uid() || rollout.metadata.deletion_timestamp.is_some() {
             return Ok(());
         }
-        if rollout.metadata.deletion_timestamp.is_some() {
-            return self.complete_unstarted_maintenances(rollout).await;
-        }
-        for node in acting(rollout) {
+        // With another reason, the node waits for the control plane or for Drydock's store.
+        for node in acting(rollout).filter(|node| node.reason == NodeReason::Action.as_str()) {
             // Skip a node whose command is still running: a retry must wait for the command of the attempt that timed out.
             if !self.runs.contains_key(&node.name) && !self.handled.contains(&node.maintenance_uid) {
                 self.start(node).await?;
@@ -144,40 +144,14 @@ impl<'a> ExecRunner<'a> {
         Ok(())
     }
 
-    /// For a canceled rollout: completes the maintenance of each node that is in the phase `Draining` or `Acting`, and whose
-    /// command has not started. Skips the nodes in `spec.retries`.
-    ///
-    /// Once a node is drained, the rollout would otherwise wait for a command that nobody starts, and then leave the node
-    /// cordoned.
-    async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
-        // Leave the nodes in `spec.retries` cordoned: an earlier attempt has failed on them, so they may be unfit for service.
-        let is_untouched = |node: &&RolloutNode| {
-            matches!(node.phase, Phase::Draining | Phase::Acting)
-                && !node.maintenance.is_empty()
-                && !has_failed_before(rollout, node)
-        };
-        for node in entries(rollout).iter().filter(is_untouched) {
-            while let Some(maintenance) = self
-                .session
-                .find::<NodeMaintenance>(None, &node.maintenance)
-                .await?
-                && next_step(rollout, &maintenance, &self.process_token) == ExecStep::Reserve
-            {
-                let patch = json!({
-                    "metadata": {"resourceVersion": maintenance.metadata.resource_version},
-                    "spec": {"stage": Stage::Complete},
-                });
-                match self
-                    .session
-                    .patch::<NodeMaintenance>(&node.maintenance, &patch)
-                    .await
-                {
-                    Err(Error::Conflict(_) | Error::NotFound(_)) => tokio::time::sleep(INTERVAL).await,
-                    result => result.map(drop)?,
-                }
-            }
+    /// Whether the rollout knows the node's current boot ID, if it waits for a reboot. It would otherwise take somebody else's
+    /// reboot for the command's.
+    async fn is_boot_known(&self, entry: &RolloutNode) -> Result<bool, Error> {
+        if until(self.rollout) != Some(Until::Rebooted) {
+            return Ok(true);
         }
-        Ok(())
+        let node = self.session.find::<Node>(None, &entry.name).await?;
+        Ok(node.is_some_and(|node| userspace_boot_id(&node) == entry.boot_id))
     }
 
     async fn start(&mut self, node: &RolloutNode) -> Result<(), Error> {
@@ -200,16 +174,16 @@ impl<'a> ExecRunner<'a> {
                 return Ok(());
             }
             ExecStep::StartedElsewhere => {
-                let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
                 note(&format!(
                     "Another process has started the command for {}, so it is not repeated. If that process is gone, the node \
                      fails when its action times out. If you know that the command has succeeded:\n  {}",
                     node.name,
-                    self.session.for_same_cluster(&complete)
+                    self.session.for_same_cluster(&report_success(node))
                 ));
                 self.handled.insert(node.maintenance_uid.clone());
                 return Ok(());
             }
+            ExecStep::Reserve if !self.is_boot_known(node).await? => return Ok(()),
             ExecStep::Reserve => {
                 let patch = json!({"metadata": {
                     "resourceVersion": maintenance.metadata.resource_version,
@@ -271,9 +245,11 @@ impl<'a> ExecRunner<'a> {
                     .patch::<NodeMaintenance>(&run.maintenance.name_any(), &patch)
                     .await,
             ) {
-                // The outcome is recorded, or cannot be: the write has conflicted, or the maintenance is gone, as after a retry
-                // of the node.
-                Err(Error::Conflict(_)) | Ok(_) => {}
+                Ok(Some(_)) => {}
+                // The write conflicts only if the UID differs.
+                Err(Error::Conflict(_)) | Ok(None) => note(&format!(
+                    "The outcome of the command for {node} does not count, because the node's maintenance was deleted."
+                )),
                 Err(error) => return Err(error),
             }
             let node = node.clone();
@@ -394,7 +370,10 @@ mod tests {
                 annotated(json!({EXEC_ANNOTATION: "theirs"})),
                 ExecStep::StartedElsewhere,
             ),
-            (annotated(json!({EXEC_ANNOTATION: SUCCEEDED})), ExecStep::Nothing),
+            (
+                annotated(json!({EXEC_ANNOTATION: EXEC_SUCCEEDED})),
+                ExecStep::Nothing,
+            ),
             (
                 annotated(json!({EXEC_ANNOTATION: "ours", FAILED_ANNOTATION: ""})),
                 ExecStep::Nothing,

@@ -8,7 +8,7 @@ use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 
 use super::exec::ExecRunner;
-use super::read::observe;
+use super::read::{observe, record};
 use crate::api::Session;
 use crate::args::Format;
 use crate::commands::follow::Frame;
@@ -21,7 +21,7 @@ use crate::output::{abridged, print};
 use crate::report::ReportSubject;
 use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::text;
-use crate::terminal::{Terminal, printable};
+use crate::terminal::{Terminal, note, printable};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -135,7 +135,14 @@ impl RolloutFollower<'_> {
         let (rollout, progress) = match observe(self.session, self.name, self.clock).await {
             Ok(found) if known.is_none_or(|uid| *uid == found.0.metadata.uid) => found,
             Err(error) if !error.is_not_found() => return Err(error),
-            _ if self.goal == RolloutGoal::Gone => return Ok(true),
+            _ if self.goal == RolloutGoal::Gone => {
+                if let Some((last, _)) = &self.before
+                    && let Some(cordoned) = record(self.session, last).await.describe_cordoned()
+                {
+                    note(&cordoned);
+                }
+                return Ok(true);
+            }
             Err(error) if known.is_none() => return Err(error),
             _ => return Err(Error::Ended(format!("{} was deleted", self.name))),
         };
@@ -150,6 +157,11 @@ impl RolloutFollower<'_> {
             runner.step(rollout).await?;
         }
         let has_ended = matches!(progress.state, RolloutState::Complete | RolloutState::Stopped);
+        if (has_ended || progress.state == RolloutState::Canceling) && self.goal == RolloutGoal::Complete {
+            for line in record(self.session, rollout).await.loose_ends() {
+                note(&line);
+            }
+        }
         if has_ended && self.goal == RolloutGoal::Complete && !matches!(self.view, ProgressDisplay::Quiet) {
             let subject = ReportSubject::Rollout(self.name.to_owned());
             let created = timestamp(rollout.metadata.creation_timestamp.as_ref());

@@ -22,6 +22,8 @@ use crate::concurrent::each;
 use crate::doctor::SERVER;
 use crate::error::Error;
 use crate::rollout::progress::RolloutProgress;
+use crate::rollout::record::RolloutRecord;
+use crate::terminal::{note, printable};
 
 /// The name in `nr/NAME`, or after a longer form of that prefix. `None` if the word has no such prefix.
 pub(super) fn prefixed(word: &str) -> Option<&str> {
@@ -51,6 +53,18 @@ pub(super) async fn observe(
     let progress =
         RolloutProgress::of(&rollout).with_controller(&rollout, &controller, session.cluster_time(clock));
     Ok((rollout, progress))
+}
+
+/// What has become of the rollout's nodes. If nodes cannot be read, says so, and leaves out what only they show.
+pub(super) async fn record(session: &Session, rollout: &NodeRollout) -> RolloutRecord {
+    let nodes = read::list_nodes(session, &ListParams::default()).await;
+    let nodes = nodes.unwrap_or_else(|error| {
+        note(&printable(&format!(
+            "Warning: it is unknown which nodes are cordoned, or have joined too late: {error}"
+        )));
+        Vec::new()
+    });
+    RolloutRecord::of(rollout, &nodes)
 }
 
 /// The nodes that run drydock-apiserver. Empty if the user may not read its pods.

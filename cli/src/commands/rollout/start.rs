@@ -7,8 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::noderollout::USES_EXEC_ANNOTATION;
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
 use drydock_drain::preflight::ClusterFacts;
+use drydock_drain::rollout::uses_exec;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};
 use k8s_openapi::api::core::v1::Node;
@@ -31,7 +33,6 @@ use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
 use crate::rollout::progress::{RolloutProgress, RolloutState, describe};
-use crate::rollout::settings::{USES_EXEC_ANNOTATION, uses_exec};
 use crate::terminal::{note, printable, quoted};
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
@@ -41,6 +42,9 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     let facts = Box::pin(check::before_rollout(session, &nodes, &given, clock)).await;
     let (object, done) = start(session, flags, &name, &given, &nodes, facts.as_ref()).await?;
     let rollout: NodeRollout = typed(&object)?;
+    if flags.exec.is_some() && session.dry_run == DryRun::None {
+        record_exec(session, &rollout).await?;
+    }
     let is_text = !print_as(output, &object)?;
     if is_text {
         print(&format!(
@@ -80,7 +84,6 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     }
     let (goal, timeout) = (RolloutGoal::Complete, flags.timeout);
     if let Some(command) = &flags.exec {
-        record_exec(session, &rollout).await;
         let is_quiet = output.is_some_and(|format| format != Format::Wide);
         let mut runner = ExecRunner::new(session, &rollout, command, is_quiet, timeout, clock);
         let following = follow(session, &name, goal, timeout, output, Some(&mut runner), clock);
@@ -100,13 +103,14 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     Ok(())
 }
 
-/// Annotates the rollout as using `--exec`. A failure is ignored, because only the plugin's advice depends on the annotation.
-async fn record_exec(session: &Session, rollout: &NodeRollout) {
+/// Annotates the rollout as using `--exec`, so that only the command's success makes a node done.
+async fn record_exec(session: &Session, rollout: &NodeRollout) -> Result<(), Error> {
     if !uses_exec(rollout) {
         let metadata = json!({"uid": rollout.metadata.uid, "annotations": {USES_EXEC_ANNOTATION: "true"}});
         let patch = json!({"metadata": metadata});
-        drop(session.patch::<NodeRollout>(&rollout.name_any(), &patch).await);
+        session.patch::<NodeRollout>(&rollout.name_any(), &patch).await?;
     }
+    Ok(())
 }
 
 /// Creates or updates the rollout. Returns it, and the words that tell the user what was done.

@@ -1,4 +1,4 @@
-//! `rollout status`: lists all NodeRollouts, or shows one in detail.
+//! `rollout status`: lists all NodeRollouts, or shows one in detail, or lists that rollout's nodes.
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
@@ -7,14 +7,14 @@ use kube::api::ListParams;
 use serde_json::Value;
 
 use super::follow::{RolloutGoal, follow};
-use super::read::{observe, strip_kind_prefix};
+use super::read::{observe, record, strip_kind_prefix};
 use crate::api::Session;
 use crate::args::{Format, RolloutStatusFlags};
 use crate::commands::installation;
 use crate::commands::repeat::{WatchState, repeat};
 use crate::commands::status::warn_if_stale;
 use crate::error::Error;
-use crate::output::{as_list, print, print_as};
+use crate::output::{as_list, print, print_as, print_as_or};
 use crate::rollout::advice::{SkippableNodes, advise};
 use crate::rollout::progress::RolloutProgress;
 use crate::rollout::text;
@@ -41,6 +41,16 @@ pub(super) async fn run(
                 clock,
             )
             .await
+        }
+        Some(name) if flags.nodes => {
+            let record = record(session, &session.get(None, name).await?).await;
+            if flags.output == Some(Format::Name) {
+                print(&record.names())?;
+            } else {
+                print_as_or(flags.output, &record, || record.table(is_wide))?;
+            }
+            warn_if_stale(session, &installation::controller(session, clock).await);
+            Ok(())
         }
         Some(name) if is_text => print(&one(session, name, is_wide, clock).await?),
         None if flags.watch => {

@@ -28,13 +28,11 @@ use std::mem::take;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_client::metadata::Lean;
 use drydock_client::noderollout::NodeRollout;
 use drydock_connect::objects::Api;
 use drydock_drain::rollout::is_complete;
 use drydock_machinery::rollout::Gates;
 use jiff::Timestamp;
-use kube::api::ListParams;
 
 use self::changes::Changes;
 use self::children::uid_of;
@@ -50,7 +48,7 @@ use self::workloads::WorkloadPodCounts;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodLookup;
-use crate::runtime::api::call;
+use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
@@ -71,6 +69,7 @@ const MAX_PASSES: usize = 12;
 #[derive(Debug)]
 pub struct Controller {
     context: Arc<Context>,
+    rollouts: Store<NodeRollout>,
     pods: Arc<ClusterIndex>,
     workloads: Arc<WorkloadPodCounts>,
     job_pods: Arc<JobPods>,
@@ -220,19 +219,20 @@ impl Controller {
         }
     }
 
-    /// Lists the rollouts from drydock-apiserver, not from the cache: their status says which nodes count against
+    /// Lists the rollouts from drydock-apiserver, not from the cache alone: their status says which nodes count against
     /// `maxUnavailable`, and must not be stale. A successful list also shows that the server is up.
     async fn list(&self) -> Result<Vec<NodeRollout>, Outcome> {
-        let api: Api<Lean<NodeRollout>> = Api::all(self.context.clients.drydock.clone());
-        let list = call(api.list(&ListParams::default())).await.map_err(|error| {
-            tracing::warn!(%error, cause = error.cause(), "cannot list rollouts");
-            if error.is_forbidden() {
-                Outcome::Retry
-            } else {
-                Outcome::Wait(self.context.clock.now().checked_add(RETRY).ok())
-            }
-        })?;
-        Ok(list.into_iter().map(|Lean(rollout)| rollout).collect())
+        let api = Api::all(self.context.clients.drydock.clone());
+        Box::pin(read::rollouts(&api, &self.rollouts))
+            .await
+            .map_err(|error| {
+                tracing::warn!(%error, cause = error.cause(), "cannot list rollouts");
+                if error.is_forbidden() {
+                    Outcome::Retry
+                } else {
+                    Outcome::Wait(self.context.clock.now().checked_add(RETRY).ok())
+                }
+            })
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{Cause, JobAction, NodeRollout, UID_LABEL};
 
@@ -29,6 +30,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::jobs::{self, JobTemplateError, describe};
 use crate::runtime::api::{Clients, Error, call, for_each_listed};
+use crate::runtime::informer::Store;
 
 /// How many reads are made at a time.
 const CONCURRENCY: usize = 16;
@@ -276,6 +278,27 @@ impl Reader<'_> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// All rollouts, as the server has them now. Their records can be large, and stay after their end. So this lists only their
+/// versions, and takes the rollouts from the cache if it has them all.
+pub(super) async fn rollouts(
+    api: &Api<Lean<NodeRollout>>,
+    cache: &Store<NodeRollout>,
+) -> Result<Vec<NodeRollout>, Error> {
+    let all = ListParams::default();
+    let mut cached = Vec::new();
+    for listed in call(api.list_metadata(&all)).await?.items {
+        let version = (&listed.metadata.uid, &listed.metadata.resource_version);
+        let found = cache.get("", listed.metadata.name.as_deref().unwrap_or_default());
+        let Some(found) = found.filter(|one| (&one.metadata.uid, &one.metadata.resource_version) == version)
+        else {
+            let list = call(api.list(&all)).await?;
+            return Ok(list.into_iter().map(|Lean(rollout)| rollout).collect());
+        };
+        cached.push(NodeRollout::clone(&found));
+    }
+    Ok(cached)
 }
 
 async fn get<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> Result<Option<K>, Error> {

@@ -122,7 +122,8 @@ impl Register for Flags {
         context
             .metrics
             .register_collector(RolloutInfoGauges(rollouts.clone()));
-        context.metrics.add_counts(move || counts(&rollouts));
+        let counted = rollouts.clone();
+        context.metrics.add_counts(move || counts(&counted));
         let controller = Controller {
             own_pods: OwnPodLookup::new(
                 context.clients.host.clone(),
@@ -134,6 +135,7 @@ impl Register for Flags {
             surges: registry.shared(),
             memory: std::sync::Mutex::default(),
             cluster_gates: ClusterGates::new(self.sources().unwrap_or_default()),
+            rollouts,
             workloads,
             job_pods,
             changes,

@@ -48,6 +48,89 @@ async fn a_local_command_runs_once_an_attempt_and_only_its_success_returns_a_nod
     steps.it_is_canceled().await
 }
 
+#[tokio::test]
+async fn a_node_that_a_person_returns_is_done_only_by_the_success_of_its_command() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plugin = Plugin::new(&cluster).await?;
+    let apps = Apps::new(&cluster, "returned", &["", ""]).await?;
+    let directory = tempfile::tempdir()?;
+    let exit = directory.path().join("exit");
+    let start = "rollout start -l pool=returned --name returned --exec";
+    let shows = async |line: &str, words: &str| {
+        eventually(words, TIMEOUT, async || {
+            plugin.prints(line, 0, words).await.map(Some)
+        })
+        .await
+        .map(drop)
+    };
+
+    // No plugin is running when the node is drained.
+    plugin
+        .prints(
+            &format!("{start} true --paused --timeout 1s"),
+            6,
+            "is not complete",
+        )
+        .await?;
+    plugin.ok("rollout resume returned").await?;
+    shows("explain nr/returned", "exec=succeeded --overwrite").await?;
+    plugin.ok("complete returned-0 --wait").await?;
+    plugin
+        .prints(
+            &format!("{start} true"),
+            9,
+            "Not done (Failed, MaintenanceEnded): returned-0",
+        )
+        .await?;
+
+    // The command fails after a person has returned its node.
+    plugin.ok("rollout retry returned").await?;
+    let fails = format!(
+        "{start} 'until [ -e {} ]; do sleep 0.1; done; false'",
+        exit.display()
+    );
+    let step_in = async {
+        shows("rollout status returned --nodes -o json", "actionStartTime").await?;
+        plugin
+            .prints("complete returned-0 --wait", 0, "may still be working")
+            .await?;
+        anyhow::Ok(std::fs::write(&exit, "")?)
+    };
+    tokio::try_join!(
+        plugin.prints(&fails, 9, "Not done (Failed, ActionFailed): returned-0"),
+        step_in
+    )?;
+
+    // A person does the work, and says so. The other node is deleted before its start.
+    apps.scope.delete("/api/v1/nodes/returned-1").await?;
+    plugin.ok("rollout retry returned").await?;
+    shows("explain nr/returned", "exec=succeeded --overwrite").await?;
+    let advice = plugin.ok("explain nr/returned").await?;
+    let annotate = advice
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("kubectl annotate"));
+    plugin
+        .kubectl_ends(&format!("annotate{}", annotate.context("the advice")?), 0)
+        .await?;
+    plugin
+        .prints(
+            "rollout status returned --watch",
+            0,
+            "Not done (Gone, NodeDeleted): returned-1",
+        )
+        .await?;
+    let (table, _) = plugin.kubectl_ends("get noderollout returned", 0).await?;
+    ensure!(table.contains(" 1/2 "), "{table}");
+    for line in [
+        "rollout status returned",
+        "report nr/returned",
+        "rollout cancel returned --wait",
+    ] {
+        plugin.prints(line, 0, "1 of 2 nodes done, 1 gone").await?;
+    }
+    Ok(())
+}
+
 impl Steps<'_> {
     fn start(&self) -> String {
         let script = self.directory.join("script");
@@ -195,6 +278,22 @@ impl Steps<'_> {
             explained["counts"],
             json!({"total": 4, "done": 2, "skipped": 1, "failed": 1, "active": 0, "pending": 0, "gone": 0})
         );
+        let record: Value =
+            serde_json::from_str(&self.plugin.ok("rollout status exec --nodes -o json").await?)?;
+        let rows = record["nodes"].as_array().context("the nodes")?.iter();
+        let rows = rows.map(|row| json!([row["name"], row["outcome"], row["actionResult"], row["cordoned"]]));
+        assert_eq!(
+            rows.collect::<Value>(),
+            json!([
+                ["exec-0", "Done", "Succeeded", false],
+                ["exec-1", "Done", "Succeeded", false],
+                ["exec-2", "Skipped", "Failed", true],
+                ["exec-3", "Failed", "Failed", true],
+            ])
+        );
+        self.plugin
+            .prints(&self.start(), 9, "Still cordoned: exec-2, exec-3")
+            .await?;
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! The CronJob of the guide for users of system-upgrade-controller.
 
 use anyhow::{Result, ensure};
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
+use drydock_client::noderollout::UID_LABEL;
 use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{NAMESPACE, Options};
@@ -83,6 +85,61 @@ async fn an_upgrade_that_kills_its_own_pod_completes() -> Result<()> {
     }
     let complete = scope.becomes(&rollout, "Complete").await?;
     ensure!(complete["status"]["counts"]["done"] == 1, "{complete}");
+    for path in policy {
+        scope.delete(&path).await?;
+    }
+    scope.remove().await
+}
+
+/// Waits for the Job's pod, other than the one with this UID, and returns it.
+async fn pending_pod(scope: &Scope, earlier: &Value) -> Result<Value> {
+    let pods = format!("{}?labelSelector={UID_LABEL}", scope.path("Pod", ""));
+    let is_new =
+        |list: &Value| list["items"][0].is_object() && list["items"][0]["metadata"]["uid"] != *earlier;
+    Ok(scope.until(&pods, is_new).await?["items"][0].take())
+}
+
+#[tokio::test]
+async fn a_job_waits_while_its_node_has_another_pod_and_is_withdrawn_even_after_a_restore() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = prepare(&cluster, "withdrawn-job").await?;
+    let suspended = json!({"spec": {"jobTemplate": {"spec": {"suspend": true}}}});
+    scope
+        .patch(&scope.path("CronJob", "patch-node"), suspended)
+        .await?;
+    let policy = keep_pods_pending(&scope).await?;
+    let rollout = start_jobs(&scope).await?;
+    let first = pending_pod(&scope, &Value::Null).await?;
+    let jobs = scope.path("Job", "");
+    let has_no_job = |list: &Value| list["items"][0].is_null();
+
+    // As `kubectl debug node` does. The finalizer keeps the pod on the node, whatever the drain does about it.
+    let debug =
+        json!({"metadata": {"finalizers": ["example.com/debug"]}, "spec": {"nodeName": "withdrawn-job-0"}});
+    let debug = path_of(&scope.create(pod("debug").with(debug)).await?);
+    scope.until(&jobs, has_no_job).await?;
+    scope.delete(&debug).await?;
+    scope
+        .patch(&debug, json!({"metadata": {"finalizers": null}}))
+        .await?;
+    pending_pod(&scope, &first["metadata"]["uid"]).await?;
+    let entry = scope.get(&rollout).await?["status"]["nodes"][0].take();
+    ensure!(
+        entry["phase"] == "Acting" && entry["actionStartTime"].is_null(),
+        "{entry}"
+    );
+
+    let restored = json!({"metadata": {"annotations": {RESTORED_ANNOTATION: "2026-01-01T00:00:00Z"}}});
+    scope.patch(&rollout, restored).await?;
+    scope.until(&rollout, |it| is_blocked_by(it, "Restored")).await?;
+    let maintenance = scope.path(
+        "NodeMaintenance",
+        entry["maintenance"].as_str().unwrap_or_default(),
+    );
+    scope
+        .patch(&maintenance, json!({"spec": {"stage": "Complete"}}))
+        .await?;
+    scope.until(&jobs, has_no_job).await?;
     for path in policy {
         scope.delete(&path).await?;
     }

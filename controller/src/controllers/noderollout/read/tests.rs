@@ -104,3 +104,26 @@ async fn a_read_that_fails_is_not_an_empty_result() {
         assert!(live.unready_nodes.is_none() && live.other_maintenances.is_none());
     }
 }
+
+#[tokio::test]
+async fn rollouts_are_read_in_full_only_if_the_cache_is_behind() {
+    let rollout = |version: &str, origin: &str| {
+        let metadata = json!({"name": "r", "uid": "u", "resourceVersion": version});
+        json!({"metadata": metadata, "status": {"jobTemplateHash": origin}})
+    };
+    for (cached, origin, calls) in [
+        (Some("7"), "cache", 1),
+        (Some("6"), "server", 2),
+        (None, "server", 2),
+    ] {
+        let list = json!({"metadata": {}, "items": [rollout("7", "server")]});
+        let (clients, received) = api_double(move |_| (200, list.clone()));
+        let cached = cached.map(|version| crate::fixtures::typed(rollout(version, "cache")));
+        let cache = Store::synced_with(Vec::from_iter(cached));
+        let found = Box::pin(rollouts(&Api::all(clients.drydock), &cache))
+            .await
+            .unwrap();
+        assert_eq!(found[0].status.as_ref().unwrap().job_template_hash, origin);
+        assert_eq!(received.lock().unwrap().len(), calls);
+    }
+}
