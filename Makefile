@@ -294,6 +294,11 @@ simulate: export DRYDOCK_SIMULATOR_RECORD = $(or $(RECORD),$(if $(shell git stat
 simulate: tools ## Plays the drains of the seeds 0 to 999, or SEEDS, in virtual time; SEED repeats and shrinks one
 	@$(CARGO_TEST) --profile $(PROFILE) --test simulator -- seeds_keep_the_rules --ignored --nocapture
 
+.PHONY: simulate-rollouts
+simulate-rollouts: export DRYDOCK_SIMULATOR_ROLLOUT_SEEDS := $(or $(SEEDS),0..5000)
+simulate-rollouts: tools ## Plays the rollouts of the seeds 0 to 4999, or SEEDS, in virtual time
+	@$(CARGO_TEST) --profile $(PROFILE) --test simulator -- rollouts_keep_their_rules --nocapture
+
 .PHONY: search
 search: ## Does the same with 1000 new seeds, to find unknown faults
 	@now=$$(date +%s); seeds=$${SEEDS:-$$now..$$((now + 1000))}; echo "search: SEEDS=$$seeds"; $(MAKE) --no-print-directory simulate SEEDS="$$seeds"

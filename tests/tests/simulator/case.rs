@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::evictions::Eviction;
 use crate::old_age;
+use crate::rollouts;
 use crate::runtime::simulate;
 use crate::scenes::findings::Findings;
 use crate::scenes::plot::{Change, Drainer, Plot};
@@ -46,12 +47,17 @@ pub(crate) enum Case {
     Twins(u64),
     /// Twelve days of one cluster.
     OldAge,
+    /// The rollouts of a seed.
+    Rollouts(u64),
 }
 
 impl FromStr for Case {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
+        if let Some(seed) = text.strip_prefix("rollouts-") {
+            return Ok(Self::Rollouts(seed.parse()?));
+        }
         match text.strip_prefix("twins-") {
             Some(seed) => Ok(Self::Twins(seed.parse()?)),
             None if text == "old-age" => Ok(Self::OldAge),
@@ -65,6 +71,7 @@ impl fmt::Display for Case {
         match self {
             Self::Story(path) => f.write_str(path),
             Self::Twins(seed) => write!(f, "twins-{seed}"),
+            Self::Rollouts(seed) => write!(f, "rollouts-{seed}"),
             Self::OldAge => f.write_str("old-age"),
         }
     }
@@ -97,7 +104,7 @@ impl Case {
                 .next()
                 .and_then(|seed| seed.parse().ok())
                 .unwrap_or_default(),
-            Self::Twins(seed) => *seed,
+            Self::Twins(seed) | Self::Rollouts(seed) => *seed,
             Self::OldAge => 0,
         }
     }
@@ -107,6 +114,7 @@ impl Case {
         let path = match self {
             Self::Twins(seed) => return Box::pin(compare(stage, "twin", &Plot::draw(*seed), None)).await,
             Self::OldAge => return Ok((Findings::default(), Box::pin(old_age::live(stage)).await?)),
+            Self::Rollouts(seed) => return Box::pin(rollouts::play(stage, *seed)).await,
             Self::Story(path) => path,
         };
         let story = Story::find(path)?;
@@ -218,7 +226,7 @@ impl Launcher {
         let values = match case {
             Case::Twins(seed) => Plot::draw(*seed).drainer.chart_values(),
             Case::Story(path) if Story::find(path)?.has_defaults() => DEFAULTS,
-            Case::Story(_) | Case::OldAge => Drainer::Patient.chart_values(),
+            Case::Story(_) | Case::OldAge | Case::Rollouts(_) => Drainer::Patient.chart_values(),
         };
         let (_, chart) = self
             .charts
@@ -265,7 +273,11 @@ fn play(case: &str, chart: &str) -> Result<()> {
         lock(&PANICS).push(format!("Panic: {panic}\n"));
         print(panic);
     }));
-    let (case, chart): (Case, Value) = (case.parse()?, serde_json::from_str(chart)?);
+    let (case, mut chart): (Case, Value) = (case.parse()?, serde_json::from_str(chart)?);
+    // Only the leader has a part in a rollout, and a second replica would take time to simulate.
+    if matches!(case, Case::Rollouts(_)) {
+        chart["replicas"] = 1.into();
+    }
     let outcome = simulate(std::env::var(RANDOM)?.parse()?, async move || {
         let (began, stage) = (Instant::now(), Box::pin(Stage::new(&chart)).await?);
         let played = Box::pin(stage.run(&chart, Box::pin(case.play(&stage)))).await;

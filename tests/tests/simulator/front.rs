@@ -22,6 +22,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
+use crate::batch::Batch;
 use crate::defaults::Interference;
 use crate::evictions::Eviction;
 use crate::fixture::{Build as _, name, now, path, pod};
@@ -45,7 +46,7 @@ pub(crate) type Reply = Response<UnsyncBoxBody<Bytes, BoxError>>;
 pub(crate) struct Target<'a> {
     pub(crate) namespace: &'a str,
     pub(crate) resource: &'a str,
-    name: &'a str,
+    pub(crate) name: &'a str,
     pub(crate) subresource: &'a str,
 }
 
@@ -109,6 +110,17 @@ pub(crate) fn failure(code: u16, reason: &str, message: &str) -> Reply {
     reply(code, &status(code, reason, message))
 }
 
+/// The reply with an object, or with the code and the reason of an error.
+fn answer(target: Target<'_>, result: Result<&Value, (u16, &str)>) -> Reply {
+    match result {
+        Ok(object) => reply(200, object),
+        Err((code, reason)) => {
+            let details = json!({"details": {"name": target.name, "kind": target.resource}});
+            reply(code, &status(code, reason, reason).with(details))
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Settings {
     pub(crate) service: Service,
@@ -126,6 +138,8 @@ pub(crate) struct Settings {
     /// By the path of a pod, the annotations that were last applied to it.
     applied: BTreeMap<String, Map<String, Value>>,
     pub(crate) leases: Leases,
+    /// Only the scenes of rollouts have Jobs.
+    pub(crate) batch: Option<Batch>,
     pub(crate) evictions: Vec<Eviction>,
 }
 
@@ -174,6 +188,17 @@ impl Front {
         });
         if user == CONTROLLER {
             lock(&self.settings).interference.called(&method, &uri);
+        }
+        if uri.path().starts_with("/apis/batch/")
+            && let Some(batch) = &mut lock(&self.settings).batch
+        {
+            return answer(
+                target,
+                batch
+                    .call(&method, target, uri.query().unwrap_or_default(), body())
+                    .as_ref()
+                    .map_err(|error| *error),
+            );
         }
         if let Some(reply) = self.intercept(&method, target, body) {
             return reply;
@@ -235,14 +260,7 @@ impl Front {
         let mut settings = lock(&self.settings);
         match (method.as_str(), target.resource, target.subresource) {
             (_, "leases", _) if namespace == NAMESPACE => {
-                Some(match settings.leases.call(method, name, body()) {
-                    Ok(lease) => reply(200, lease),
-                    Err((code, reason)) => reply(
-                        code,
-                        &status(code, reason, reason)
-                            .with(json!({"details": {"name": name, "kind": "leases"}})),
-                    ),
-                })
+                Some(answer(target, settings.leases.call(method, name, body())))
             }
             ("POST", "pods", "eviction") if settings.is_away => {
                 Some(failure(503, "ServiceUnavailable", "connection refused"))

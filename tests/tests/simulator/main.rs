@@ -1,4 +1,4 @@
-//! Drains in virtual time. A seed repeats byte for byte, and an hour takes seconds.
+//! Drains and [`rollouts`] in virtual time. A seed repeats byte for byte, and an hour takes seconds.
 //!
 //! ```text
 //! stories, twins ──┐                          ┌─▶ the bridge of one of the replicas
@@ -17,6 +17,8 @@
     reason = "tests fail by panicking, also where JSON has another shape"
 )]
 
+mod backup;
+mod batch;
 mod case;
 mod defaults;
 mod evictions;
@@ -27,6 +29,7 @@ mod model;
 mod network;
 mod old_age;
 mod replicas;
+mod rollouts;
 mod runtime;
 mod search;
 mod server;
@@ -65,6 +68,8 @@ use self::scenes::story::defaults::PREFIX;
 
 /// The seeds of the search, as in `3,200..400`. `defaults-0..5000` plays only their stories in which nothing opts in.
 const SEEDS: &str = "DRYDOCK_SIMULATOR_SEEDS";
+/// Those of the search for faults of rollouts.
+const ROLLOUT_SEEDS: &str = "DRYDOCK_SIMULATOR_ROLLOUT_SEEDS";
 /// One case to print instead of a search.
 const SEED: &str = "DRYDOCK_SIMULATOR_SEED";
 /// The directory in which a search records the [`evictions`].
@@ -109,6 +114,14 @@ async fn a_story_repeats_byte_for_byte() -> Result<()> {
     );
     ensure!(first == second, "{first}\n\nand then:\n{second}");
     Ok(())
+}
+
+#[tokio::test]
+async fn rollouts_keep_their_rules_whatever_the_operator_does() -> Result<()> {
+    let seeds = std::env::var(ROLLOUT_SEEDS).ok().filter(|text| !text.is_empty());
+    let seeds = parse_seeds(seeds.as_deref().unwrap_or("0..40")).context(ROLLOUT_SEEDS)?;
+    let cases: Vec<_> = seeds.into_iter().map(Case::Rollouts).collect();
+    search::search(&Launcher::new().await?, &cases, None).await
 }
 
 #[tokio::test]

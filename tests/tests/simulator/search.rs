@@ -36,7 +36,7 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
         if let Ok(outcome) = &outcome {
             seconds += outcome.seconds;
             match case {
-                Case::Story(_) | Case::OldAge => stories.add(&outcome.tally),
+                Case::Story(_) | Case::OldAge | Case::Rollouts(_) => stories.add(&outcome.tally),
                 Case::Twins(_) => twins.add(&outcome.tally),
             }
             evicted.push((case.to_string(), outcome.evictions.clone()));
@@ -62,12 +62,17 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
         }
     }
     eprintln!("\nStories\n{stories}");
-    let mut unused = stories.unused(&DefaultsRule::ALL);
-    if cases
-        .iter()
-        .any(|case| !case.to_string().starts_with(defaults::PREFIX))
-    {
-        unused.extend(stories.unused(Rule::ALL));
+    let mut unused = Vec::new();
+    if let Some(Case::Rollouts(_)) = cases.first() {
+        unused.extend(stories.unused(&crate::rollouts::Rule::ALL));
+    } else {
+        unused.extend(stories.unused(&DefaultsRule::ALL));
+        if cases
+            .iter()
+            .any(|case| !case.to_string().starts_with(defaults::PREFIX))
+        {
+            unused.extend(stories.unused(Rule::ALL));
+        }
     }
     if cases.iter().any(|case| matches!(case, Case::Twins(_))) {
         eprintln!("Twins\n{twins}");
@@ -99,7 +104,7 @@ pub(crate) async fn explain(launcher: &Launcher, case: Case) -> Result<()> {
     let outcome = launcher.run(&case).await?;
     let passes = outcome.passes();
     match &case {
-        Case::Twins(_) | Case::OldAge => println!("{outcome}"),
+        Case::Twins(_) | Case::OldAge | Case::Rollouts(_) => println!("{outcome}"),
         Case::Story(path) => {
             println!("{}\n{outcome}", Story::find(path)?);
             if !passes {

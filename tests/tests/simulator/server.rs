@@ -16,6 +16,7 @@ use drydock_apiserver::host::{
 };
 use drydock_apiserver::http::body::{RequestBody, ResponseBody};
 use drydock_apiserver::http::connection::{Connection, Service as _};
+use drydock_apiserver::registry::resource::Resource;
 use drydock_apiserver::request::UserInfo;
 use drydock_apiserver::request::user::MASTERS;
 use drydock_apiserver::server::{AssembledServer, ServerAdditions};
@@ -39,7 +40,8 @@ struct Defaults {
 }
 
 pub(crate) struct Server {
-    store: MemoryStore,
+    pub(crate) store: MemoryStore,
+    pub(crate) resources: Vec<Arc<Resource>>,
     assembled: AssembledServer<ServerStore>,
 }
 
@@ -60,7 +62,7 @@ impl Server {
             Box::new(drop),
         )?;
         parts.host = Arc::new(Trusting(parts.host));
-        let extend = parts.extend;
+        let (extend, resources) = (parts.extend, parts.resources.clone());
         parts.extend = Box::new(|stores, address| ServerAdditions {
             extensions: extend(stores, address).extensions,
             ..ServerAdditions::default()
@@ -68,6 +70,7 @@ impl Server {
         let assembled = Box::pin(base.assemble(&config, store, parts, ADDRESS)).await?;
         Ok(Self {
             store: memory,
+            resources,
             assembled,
         })
     }

@@ -72,7 +72,14 @@ pub(super) fn of_stateful_sets(state: &State) -> Vec<Write> {
         let missing = names
             .iter()
             .filter(|wanted| !members.iter().any(|pod| name(pod) == *wanted));
-        writes.extend(missing.map(|name| Write::create(new_pod(set, json!({"name": name})))));
+        writes.extend(missing.map(|name| {
+            let pod = new_pod(set, json!({"name": name}));
+            // An annotation with the pod's name stands for a local volume on that node.
+            Write::create(match set["metadata"]["annotations"][name].as_str() {
+                Some(node) => pod.pod_spec(json!({"nodeSelector": {"kubernetes.io/hostname": node}})),
+                None => pod,
+            })
+        }));
         let surplus = members
             .iter()
             .filter(|pod| !is_terminating(pod) && !names.iter().any(|wanted| wanted == name(pod)));
