@@ -79,8 +79,8 @@ impl Deed {
 pub(super) struct Troubles {
     /// Until when the controller cannot be expected to react.
     blind: Option<Instant>,
-    /// When the watches next fall behind by a second.
-    next_lag: Option<Instant>,
+    /// When the watches of pods and of nodes next fall behind by a second.
+    next_lags: [Option<Instant>; 2],
 }
 
 impl Troubles {
@@ -111,9 +111,13 @@ impl World<'_> {
 
     pub(super) async fn disturb(&mut self) -> Result<()> {
         let scene = self.scene.clone();
-        if scene.lags && self.troubles.is_controller_fit() && self.troubles.next_lag.is_none_or(is_due) {
-            self.troubles.next_lag = Some(self.after(1..2));
-            for resource in ["pods", "nodes"] {
+        // Each watch has its own rhythm, so that either can be ahead of the other.
+        for (index, resource) in ["pods", "nodes"].into_iter().enumerate() {
+            if scene.lags
+                && self.troubles.is_controller_fit()
+                && self.troubles.next_lags[index].is_none_or(is_due)
+            {
+                self.troubles.next_lags[index] = Some(self.after(0..1) + Duration::from_secs(1));
                 self.trouble(Fault::Lag { resource, seconds: 1 }, Duration::ZERO);
             }
         }
@@ -129,7 +133,7 @@ impl World<'_> {
         let is_aimed = !matches!(deed, Deed::FailMember | Deed::Cordon | Deed::Hold) && !self.one_in(4);
         let node = child.filter(|_| is_aimed).map_or(any.as_str(), held_by);
         match (deed, child, state.named("Node", node)) {
-            (Deed::FailAction, ..) => Ok(()),
+            (Deed::FailAction, ..) | (Deed::Complete | Deed::DeleteMaintenance, None, _) => Ok(()),
             (Deed::Complete | Deed::DeleteMaintenance, Some(child), _) => {
                 self.end_maintenance(child, deed == Deed::DeleteMaintenance).await
             }

@@ -13,7 +13,7 @@ use super::objects::{
     entries, held_by, is_done, is_out, is_restored, is_running, items, rollout_of, skips, word,
 };
 use super::scene::{Action, MEMBERS, Until};
-use crate::fixture::{is_cordoned, is_true, name};
+use crate::fixture::{is_cordoned, is_terminating, is_true, name};
 use crate::scenes::findings::Findings;
 use crate::scenes::history::uid;
 use crate::scenes::trial::serves;
@@ -197,7 +197,7 @@ impl World<'_> {
     fn is_dispensable(&self, node: &str) -> Option<bool> {
         let mut members = self.state.all("Pod");
         members.retain(|pod| is_member(pod) && pod["spec"]["nodeName"] != "elsewhere");
-        let is_here = |pod: &&Value| pod["spec"]["nodeName"] == node;
+        let is_here = |pod: &&Value| pod["spec"]["nodeName"] == node && !is_terminating(pod);
         let started = self
             .state
             .all("NodeRollout")

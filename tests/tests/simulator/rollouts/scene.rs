@@ -278,6 +278,7 @@ impl World<'_> {
         for node in self.state.all("Node") {
             ensure!(is_true(node, "Ready"), "{node}");
             if scene.is_cordoned {
+                self.judge.is_disturbed = true;
                 self.patch(node, json!({"spec": {"unschedulable": true}})).await?;
             }
         }
