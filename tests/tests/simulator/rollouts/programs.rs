@@ -7,7 +7,7 @@ use drydock_client::noderollout::{EXEC_ANNOTATION, FAILED_ANNOTATION, REBOOT_ANN
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::objects::{annotation, entries, is_ended, is_restored, items, word};
+use super::objects::{annotation, entries, is_ended, is_restored, word};
 use super::scene::{Action, Until};
 use super::{World, is_due};
 use crate::fixture::{Build as _, is_cordoned, is_terminating, is_true, name};
@@ -102,21 +102,15 @@ impl World<'_> {
             && [EXEC_ANNOTATION, FAILED_ANNOTATION]
                 .iter()
                 .all(|key| annotation(child, key).is_none());
-        if !is_free || !self.programs.plugin_returns.is_none_or(is_due) || self.one_in(3) {
+        if !is_free
+            || is_terminating(rollout)
+            || !self.programs.plugin_returns.is_none_or(is_due)
+            || self.one_in(3)
+        {
             return Ok(false);
         }
         let (node, phase) = (word(&entry["name"]), word(&entry["phase"]));
         let unchanged = json!({"metadata": {"resourceVersion": child["metadata"]["resourceVersion"]}});
-        if is_terminating(rollout) {
-            let has_failed_before = items(&rollout["spec"]["retries"])
-                .iter()
-                .any(|one| one["name"] == node);
-            if matches!(phase, "Draining" | "Acting") && !has_failed_before {
-                self.patch(child, unchanged.spec(json!({"stage": "Complete"})))
-                    .await?;
-            }
-            return Ok(false);
-        }
         let is_new = !self.programs.handled.contains(uid(child)) && self.programs.works_on(node).is_none();
         if phase != "Acting"
             || entry["reason"] != "Action"

@@ -283,10 +283,9 @@ impl World<'_> {
         let Some(drawn) = self.scene.rollout(rollout) else {
             return;
         };
-        // The action has made this node, or the node is no member and only stands for one that is gone.
-        let is_stand_in = self.machines[name(node)].is_replacement
-            && (drawn.action == Action::External(Until::Deleted) || !drawn.is_continuous);
-        if !is_stand_in {
+        let is_made_by_action =
+            self.machines[name(node)].is_replacement && drawn.action == Action::External(Until::Deleted);
+        if !is_made_by_action {
             let had = self
                 .judge
                 .acted
@@ -366,7 +365,7 @@ impl World<'_> {
 
     /// A deletion is the action of each rollout that waits for one, whoever does it.
     pub(super) fn judge_deletion(&mut self, node: &Value) {
-        self.judge.unforeseen.insert(name(node).to_owned());
+        self.judge.disturb(name(node));
         for rollout in &self.scene.rollouts {
             if rollout.action == Action::External(Until::Deleted) {
                 self.judge.has_acted(rollout.name, node);

@@ -43,7 +43,7 @@ pub(super) struct Rollout {
     pub(super) nodes: Vec<String>,
     pub(super) action: Action,
     pub(super) limit: usize,
-    pub(super) is_continuous: bool,
+    is_continuous: bool,
     pub(super) action_seconds: i64,
     max_failed: usize,
 }
