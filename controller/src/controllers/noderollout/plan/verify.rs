@@ -284,9 +284,15 @@ fn check_workloads(attempt: &NodeAttempt<'_>) -> Check {
         .filter(|one| one.kind != DAEMON_SET)
     {
         let count = pass.index.cluster.workloads.count(parts(workload));
-        if count.ready >= workload.ready
-            || count.ready + count.unscheduled.min(displaced(attempt, workload)) >= workload.ready
-        {
+        if count.ready >= workload.ready {
+            continue;
+        }
+        let mut displaced = displaced(attempt, workload);
+        // Another node may have had several of the pods. Assume that only once the scheduler has had time for this node's own.
+        if displaced > 0 && count.unready == count.unscheduled && attempt.is_overdue(CREATION_GRACE) {
+            displaced = count.unscheduled;
+        }
+        if count.ready + count.unscheduled.min(displaced) >= workload.ready {
             continue;
         }
         if count.unready == 0 {

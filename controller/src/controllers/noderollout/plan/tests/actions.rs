@@ -301,3 +301,26 @@ fn a_pod_that_waits_for_another_node_of_the_rollout_fails_no_node() {
     assert_eq!(world.settle().state(), "n2=Acting");
     assert_eq!(world.complete("n2").state(), "n2=Verifying/WorkloadNotReady");
 }
+
+#[test]
+fn several_pods_that_wait_for_one_other_node_of_the_rollout_fail_no_node() {
+    for (is_own_pod_ready, expected) in [
+        (true, "n2=Acting"),
+        (false, "n1=Verifying/WorkloadNotReady n2=Acting"),
+    ] {
+        let mut world = World::new(2, &json!({"maxUnavailable": 2}));
+        for (pod, node) in [("web-1", "n1"), ("web-2", "n2"), ("web-3", "n2")] {
+            world.put_pod(pod, "StatefulSet", node, true);
+        }
+        world.settle();
+        for pod in ["web-1", "web-2", "web-3"] {
+            world.put_pod(pod, "StatefulSet", "", false);
+        }
+        assert_eq!(
+            world.complete("n1").state(),
+            "n1=Verifying/WorkloadNotReady n2=Acting"
+        );
+        world.put_pod("web-1", "StatefulSet", "n1", is_own_pod_ready);
+        assert_eq!(world.pass(31).state(), expected);
+    }
+}
