@@ -78,7 +78,7 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
     }
     let mut attempt = begin::observe(attempt)?;
     if let Some(node) = attempt.node.filter(|_| attempt.entry.replacement.is_empty()) {
-        attempt.entry.is_replacement |= record::may_be_replacement(attempt.pool, node);
+        attempt.entry.is_replacement |= record::may_be_replacement(&attempt, node);
     }
     let attempt = &attempt;
     if let Some(failed) = replaced_again(attempt) {

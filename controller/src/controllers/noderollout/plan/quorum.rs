@@ -1,7 +1,8 @@
 //! Checks whether the control plane and Drydock's store (its own etcd) can do without a node.
 //!
 //! A rollout checks this before it drains the node, and again from the drain's end until its *action* on the node, such as a
-//! reboot, begins: a drain can take an hour, and so can an image pull. Each time, consistent reads have to confirm that enough other members are up.
+//! reboot, begins: a drain can take an hour, and so can an image pull. Each time, consistent reads have to confirm that enough
+//! other members are up.
 
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;

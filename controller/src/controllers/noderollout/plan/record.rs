@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::attempt::{NodeAttempt, Step};
 use super::pass::PlannerPass;
-use crate::controllers::noderollout::children::{drained_since, name_of};
+use crate::controllers::noderollout::children::{drained_since, name_of, uid_of};
 use crate::runtime::conditions::whole_seconds;
 
 /// The record shrinks, the oldest details first, so that the lists of nodes take no more bytes than this. The rest of 1 MiB is
@@ -51,8 +51,8 @@ pub(super) fn complete_entry(attempt: &NodeAttempt<'_>, entry: &mut RolloutNode)
 ///
 /// That is so if the other node was deleted once its action could begin, and this node is newer than that attempt. The
 /// replacement may have joined too late to be recognized, so any such node counts, until an action has left its node in place.
-pub(super) fn may_be_replacement(pool: &RolloutPool<'_>, node: &Node) -> bool {
-    let rollout = pool.rollout;
+pub(super) fn may_be_replacement(attempt: &NodeAttempt<'_>, node: &Node) -> bool {
+    let (pass, rollout) = (attempt.pass, attempt.rollout);
     if rollout.spec.continuous != Some(true)
         || matches!(until(rollout), Some(Until::Deleted | Until::Drained))
     {
@@ -76,10 +76,14 @@ pub(super) fn may_be_replacement(pool: &RolloutPool<'_>, node: &Node) -> bool {
         }
         is_cleared |= one.outcome == Phase::Done;
     }
-    let deleted = pool.members.iter().filter(|member| member.node.is_none());
-    deleted.filter_map(|member| member.entry).any(|one| {
+    entries(rollout).iter().any(|one| {
         let was_acting = one.phase == Phase::Acting || one.action_result.is_some();
-        was_acting && is_newer(&one.start_time)
+        let is_deleted = || {
+            pass.index
+                .node(&one.name)
+                .is_none_or(|node| uid_of(node) != one.uid)
+        };
+        was_acting && is_newer(&one.start_time) && is_deleted()
     })
 }
 
