@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::World;
 use super::objects::{entries, is_out, is_restored, is_running, skips, word};
 use super::rules::{Fact, Rule};
-use super::scene::{Action, DRAIN_SECONDS, RETURN_SECONDS, Until};
+use super::scene::{DRAIN_SECONDS, RETURN_SECONDS};
 use crate::fixture::{is_terminating, name, now};
 
 /// The facts are known only at ticks, so one counts if it was true within this time before a change.
@@ -84,10 +84,6 @@ impl World<'_> {
         self.check(Rule::OncePerAttempt, may_start, || {
             format!("{} starts {node} again", name(rollout))
         });
-        let action = scene.rollout(name(rollout)).map(|one| one.action);
-        if matches!(action, Some(Action::Reboot | Action::External(Until::Rebooted))) {
-            self.machine(node).awaits_boot.insert(name(rollout).to_owned());
-        }
         if self.is_idle(node) {
             self.judge.taken_over.remove(node);
         }

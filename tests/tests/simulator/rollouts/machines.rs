@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::objects::{annotation, rollout_of, word};
+use super::scene::{Action, Until};
 use super::{NAMESPACE, World, is_due};
 use crate::fixture::{Build as _, is_terminating, is_true, name, node, now, object, pod};
 use crate::scenes::application::readiness;
@@ -187,9 +188,14 @@ impl World<'_> {
                 let machine = self.machine(node);
                 (machine.power, machine.cut_off, machine.reports_from) =
                     (Power::On, Instant::now(), reports_from);
-                machine.rebooted_by = None;
+                let is_unasked = machine.rebooted_by.take().is_none();
                 for rollout in std::mem::take(&mut machine.awaits_boot) {
                     self.judge.has_acted(&rollout, object);
+                    // An external program reports nothing, so whoever reboots its node ends its action.
+                    let action = self.scene.rollout(&rollout).map(|one| one.action);
+                    if is_unasked && action == Some(Action::External(Until::Rebooted)) {
+                        self.judge.take_over(node);
+                    }
                 }
                 return self.set_status(object, status).await.map(drop);
             }

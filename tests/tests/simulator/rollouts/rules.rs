@@ -270,6 +270,16 @@ impl World<'_> {
                 self.judge_done(name(rollout), object);
             }
         }
+        // These actions are a reboot and nothing else, so any reboot of the drained node will do.
+        for child in state.children() {
+            let (node, rollout) = (held_by(child), rollout_of(child).unwrap_or_default());
+            let action = scene.rollout(rollout).map(|one| one.action);
+            if matches!(action, Some(Action::Reboot | Action::External(Until::Rebooted)))
+                && self.is_drained(node)
+            {
+                self.machine(node).awaits_boot.insert(rollout.to_owned());
+            }
+        }
         for rollout in &scene.rollouts {
             let out = self.taken_out(rollout.name, &rollout.nodes);
             let holds = (out.len() >= rollout.limit).then_some(out.len() == rollout.limit);

@@ -192,10 +192,10 @@ impl Workload {
 impl Scene {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let kind = rng.u32(..10);
-        let (has_control_plane, has_store, has_databases) = (kind < 3, kind == 3, (4..6).contains(&kind));
+        let (has_control_plane, has_store, has_databases) = (kind < 3, kind == 3, kind == 4);
         let size = match kind {
             0..4 => rng.usize(MEMBERS..=MEMBERS + usize::from(kind >= 2)),
-            4..6 => rng.usize(3..=4),
+            4 => rng.usize(3..=4),
             _ => rng.usize(2..=3),
         };
         let nodes: Vec<_> = (1..=size).map(|number| format!("n{number}")).collect();
@@ -205,11 +205,19 @@ impl Scene {
         } else if has_store {
             vec![Workload::unguarded(STORE, MEMBERS, &nodes[..MEMBERS])]
         } else {
-            Vec::from_iter(rng.bool().then(|| Workload::unguarded("web", 2, &[])))
+            Vec::from_iter((rng.u32(..3) == 0).then(|| Workload::unguarded("web", 2, &[])))
         };
-        let mut rollouts = vec![Rollout::draw("r", nodes.clone(), has_store, rng)];
-        if rng.u32(..4) == 0 {
-            rollouts.push(Rollout::draw("s", nodes[size - 2..].to_vec(), has_store, rng));
+        // A scene costs as much as its rollouts have nodes, and only databases need many to go wrong.
+        let pool = if has_databases {
+            size
+        } else {
+            [1, 1, 2, 2, size][rng.usize(..5)]
+        };
+        let mut rollouts = vec![Rollout::draw("r", nodes[..pool].to_vec(), has_store, rng)];
+        if rng.u32(..6) == 0 {
+            let first = (pool - 1).min(size - 2);
+            let overlapping = nodes[first..first + 2].to_vec();
+            rollouts.push(Rollout::draw("s", overlapping, has_store, rng));
         }
         let mut deeds = Deed::ALL.to_vec();
         rng.shuffle(&mut deeds);
@@ -232,7 +240,7 @@ impl Scene {
             is_cordoned: rng.u32(..10) == 0,
             lags: rng.u32(..3) == 0,
             deeds,
-            patience: [5, 10, 20][rng.usize(..3)],
+            patience: [4, 8, 16][rng.usize(..3)],
         }
     }
 
