@@ -280,6 +280,35 @@ type ExternalAction struct {
 	Until string `json:"until,omitempty"`
 }
 
+type FinishedNode struct {
+	// When the action ended.
+	ActionEndTime *metav1.Time `json:"actionEndTime,omitempty"`
+	// How the action ended: Succeeded, Failed, TimedOut, Canceled, NodeDeleted or Unknown.
+	ActionResult string `json:"actionResult,omitempty"`
+	// When the action began: when the Job's first container started, the rollout asked the node agent for the reboot, or the plugin claimed the node for its command. Any other external action begins when the node is drained and the quorum check has passed. A node is done only if its action has begun and succeeded.
+	ActionStartTime *metav1.Time `json:"actionStartTime,omitempty"`
+	// What the node, or its replacement, ran after the action.
+	After *NodeVersions `json:"after,omitempty"`
+	// What the node ran before the action.
+	Before *NodeVersions `json:"before,omitempty"`
+	// When the node's drain ended.
+	DrainEndTime *metav1.Time `json:"drainEndTime,omitempty"`
+	// When the rollout finished with the node.
+	EndTime *metav1.Time `json:"endTime,omitempty"`
+	// The name of the node.
+	Name string `json:"name"`
+	// Done, Skipped or Gone.
+	Outcome string `json:"outcome"`
+	// Why the node is gone, or why it had failed before it was skipped, in one word.
+	Reason string `json:"reason,omitempty"`
+	// The name of the node that replaces this one, after its Node was deleted.
+	Replacement string `json:"replacement,omitempty"`
+	// When the node's last drain began.
+	StartTime *metav1.Time `json:"startTime,omitempty"`
+	// The UID of the node. Empty if the node never started.
+	UID types.UID `json:"uid,omitempty"`
+}
+
 type Gate struct {
 	// A CEL expression that must be true for the gate to pass. It reads the variable node or, if the field objects is set, the variable object. An evaluation error counts as false. Required, unless the field prometheus is set.
 	Expression string `json:"expression,omitempty"`
@@ -612,6 +641,9 @@ type NodeRolloutStatus struct {
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
 	// The number of the rollout's nodes in each phase.
 	Counts *Counts `json:"counts,omitempty"`
+	// The records of the 500 nodes that the rollout has finished with last, the oldest first. There are fewer if the status would otherwise exceed 1 MiB.
+	// +listType=atomic
+	FinishedNodes []FinishedNode `json:"finishedNodes,omitempty"`
 	// A digest of the CronJob's job template when the rollout first read it.
 	JobTemplateHash string `json:"jobTemplateHash,omitempty"`
 	// When the next maintenance window opens. Set only while no window is open.
@@ -621,6 +653,9 @@ type NodeRolloutStatus struct {
 	Nodes []RolloutNode `json:"nodes,omitempty"`
 	// The generation of the spec that this status describes.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
+	// The latest outcome of each of the rollout's nodes that exists and is not in status.nodes.
+	// +listType=atomic
+	Outcomes []OutcomeGroup `json:"outcomes,omitempty"`
 	// The names of the nodes in counts.stillTriggered. At most 500.
 	// +listType=atomic
 	StillTriggeredNodes []string `json:"stillTriggeredNodes,omitempty"`
@@ -645,6 +680,23 @@ type NodeStatus struct {
 	NodeRef *NodeReference `json:"nodeRef,omitempty"`
 	// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
 	PodsPendingEvictionRequest int32 `json:"podsPendingEvictionRequest"`
+}
+
+type NodeVersions struct {
+	// The boot ID. Unless the action is reboot, +N is appended after N soft reboots that the node agent has seen.
+	BootID string `json:"bootID,omitempty"`
+	// The version of the kernel.
+	KernelVersion string `json:"kernelVersion,omitempty"`
+	// The version of the kubelet.
+	KubeletVersion string `json:"kubeletVersion,omitempty"`
+}
+
+type OutcomeGroup struct {
+	// The names of the nodes. As in a shell, an item such as pool-{1,2}.example stands for pool-1.example and pool-2.example. An item has at most one pair of braces.
+	// +listType=atomic
+	Names []string `json:"names,omitempty"`
+	// Pending, Skipped or Done.
+	Outcome string `json:"outcome"`
 }
 
 type PodEvictionStatus struct {
@@ -699,18 +751,34 @@ type Retry struct {
 }
 
 type RolloutNode struct {
+	// When the action ended.
+	ActionEndTime *metav1.Time `json:"actionEndTime,omitempty"`
+	// How the action ended: Succeeded, Failed, TimedOut, Canceled, NodeDeleted or Unknown.
+	ActionResult string `json:"actionResult,omitempty"`
+	// When the action began: when the Job's first container started, the rollout asked the node agent for the reboot, or the plugin claimed the node for its command. Any other external action begins when the node is drained and the quorum check has passed. A node is done only if its action has begun and succeeded.
+	ActionStartTime *metav1.Time `json:"actionStartTime,omitempty"`
+	// What the node, or its replacement, ran after the action.
+	After *NodeVersions `json:"after,omitempty"`
+	// What the node ran before the action.
+	Before *NodeVersions `json:"before,omitempty"`
 	// The boot ID of the node when the action started.
 	BootID string `json:"bootID,omitempty"`
 	// The specific cause, while the node's reason is `OwnStore` or `JobTemplate`.
 	Cause string `json:"cause,omitempty"`
+	// When the node's drain ended.
+	DrainEndTime *metav1.Time `json:"drainEndTime,omitempty"`
 	// The name of the gate that does not pass, while the node's reason is Gate.
 	Gate string `json:"gate,omitempty"`
+	// True if this node of a continuous rollout may replace a node that was deleted during its action. If this node is deleted during its action too, it fails, and the rollout stops.
+	IsReplacement *bool `json:"isReplacement,omitempty"`
 	// The name of the node's Job.
 	Job string `json:"job,omitempty"`
 	// The UID of the Job, once it exists. If the Job is deleted, the rollout does not create it again.
 	JobUID string `json:"jobUID,omitempty"`
 	// The name of the node's NodeMaintenance.
 	Maintenance string `json:"maintenance,omitempty"`
+	// When the node's maintenance was completed or deleted, if that happened during the action.
+	MaintenanceEndTime *metav1.Time `json:"maintenanceEndTime,omitempty"`
 	// The UID of the NodeMaintenance, once it exists. If the NodeMaintenance is deleted, the rollout does not create it again.
 	MaintenanceUID string `json:"maintenanceUID,omitempty"`
 	// A human readable message that names the objects involved. At most 512 bytes.
@@ -729,7 +797,7 @@ type RolloutNode struct {
 	Reason string `json:"reason,omitempty"`
 	// The name of the node that replaces this one, after its Node was deleted.
 	Replacement string `json:"replacement,omitempty"`
-	// True if the Node was deleted before the action could have replaced it. A continuous rollout then verifies the replacement, and afterwards treats the replacement like any new node of the pool.
+	// Set by releases before 0.12, and ignored.
 	ReplacementNeedsAction *bool `json:"replacementNeedsAction,omitempty"`
 	// When this attempt started.
 	StartTime *metav1.Time `json:"startTime,omitempty"`
