@@ -1,7 +1,7 @@
 //! Withdraws the Jobs that no rollout supervises: the rollout has vanished, because somebody removed its finalizer, or it was
 //! restored from a backup and is not confirmed. The module `job` has the rule, and applies it to all other Jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use drydock_client::noderollout::JOB_ANNOTATION;
 use drydock_drain::rollout::{is_deleting, is_restored};
@@ -15,6 +15,9 @@ use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use crate::controllers::noderollout::children::{is_ended, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::{JobScope, PodScope};
+
+/// How many lists of Jobs a round makes at most because of the labels of pods, which any tenant can set.
+const MAX_POD_SCOPES: usize = 16;
 
 /// The namespaces and names of the Jobs to delete.
 pub(super) fn jobs_to_withdraw<'a>(pass: &PlannerPass<'a>) -> Vec<(&'a str, &'a str)> {
@@ -42,25 +45,21 @@ pub(super) fn jobs_to_withdraw<'a>(pass: &PlannerPass<'a>) -> Vec<(&'a str, &'a 
 /// Where such Jobs may be, according to their pods and their ended maintenances.
 fn scopes(pass: &PlannerPass<'_>) -> BTreeSet<JobScope> {
     let cluster = pass.index.cluster;
-    let mut scopes = cluster.job_pods.scopes();
+    let rollouts = cluster.rollouts.iter();
+    let supervising = rollouts.filter(|one| !is_restored(one) || is_deleting(one));
+    let supervising: HashSet<&str> = supervising.map(|one| uid_of(*one)).collect();
+    let is_orphaned = |scope: &JobScope| !supervising.contains(scope.rollout.as_str());
     let ended = cluster.maintenances.iter().filter(|one| is_ended(one));
-    scopes.extend(ended.filter_map(|one| {
+    let of_maintenances = ended.filter_map(|one| {
+        let (namespace, _) = one.annotations().get(JOB_ANNOTATION)?.split_once('/')?;
         Some(JobScope {
             rollout: rollout_of(*one)?.to_owned(),
-            namespace: one
-                .annotations()
-                .get(JOB_ANNOTATION)?
-                .split_once('/')?
-                .0
-                .to_owned(),
+            namespace: namespace.to_owned(),
         })
-    }));
-    for rollout in &cluster.rollouts {
-        if !is_restored(rollout) || is_deleting(rollout) {
-            scopes.retain(|scope| scope.rollout != uid_of(*rollout));
-        }
-    }
-    scopes
+    });
+    let of_pods = cluster.job_pods.scopes().into_iter().filter(is_orphaned);
+    let of_pods = of_pods.take(MAX_POD_SCOPES);
+    of_maintenances.filter(is_orphaned).chain(of_pods).collect()
 }
 
 fn must_withdraw(pass: &PlannerPass<'_>, rollout: &str, job: &Job) -> Result<bool, NeedsRead> {

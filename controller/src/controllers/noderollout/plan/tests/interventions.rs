@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
-use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
+use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION, UID_LABEL};
 use kube::ResourceExt;
 use serde_json::json;
 
@@ -197,6 +197,25 @@ fn a_job_that_no_rollout_supervises_is_withdrawn_when_its_maintenance_ends() {
             }
         }
     }
+}
+
+#[test]
+fn pods_that_claim_to_belong_to_vanished_rollouts_cause_few_reads_and_hide_no_job() {
+    let mut world = with_job("pulling", false);
+    let child = world.entry("n1").maintenance;
+    world.rollouts.clear();
+    for number in 0..500 {
+        let owner =
+            json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "j", "controller": true});
+        let name = format!("p{number}");
+        world.put_object(&json!({
+            "metadata": {"name": name, "uid": name, "labels": {UID_LABEL: name}, "ownerReferences": [owner]},
+        }));
+    }
+    let before = world.reads;
+    world.round();
+    assert!(world.reads - before < 30, "{} reads", world.reads - before);
+    assert!(world.end_maintenance(&child, false).jobs.is_empty());
 }
 
 #[test]
