@@ -102,6 +102,10 @@ fn adopted(attempt: &NodeAttempt<'_>) -> RolloutNode {
         boot_id: entry.boot_id.clone(),
         ..NodeVersions::default()
     });
+    // Those releases did not wait for a command whose maintenance somebody had completed.
+    if entry.phase == Phase::Verifying && attempt.exec() == Some(ExecState::Failed) {
+        entry.phase = Phase::Acting;
+    }
     let is_past_action =
         entry.phase == Phase::Verifying || entry.reason == NodeReason::ReturnTimeout.as_str();
     // Those releases also entered Verifying without an action: after a cancellation, after the Node's deletion, and after the

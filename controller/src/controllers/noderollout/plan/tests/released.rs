@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
+use drydock_client::noderollout::{COMPLETE, EXEC_ANNOTATION, FAILED_ANNOTATION, Phase, REBOOT_ANNOTATION};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
@@ -65,7 +65,7 @@ fn actions() -> [(Value, Change, Change); 7] {
                 world.use_exec().report_exec(Some("started"));
             },
             |world| {
-                let patch = json!({"metadata": {"annotations": {"noderollout.coordination.k8s.io/exec": "succeeded"}}});
+                let patch = json!({"metadata": {"annotations": {EXEC_ANNOTATION: "succeeded"}}});
                 world.patch_maintenance(&world.entry("n1").maintenance, &patch);
             },
         ),
@@ -138,12 +138,24 @@ fn a_stored_node_whose_pod_still_waits_is_not_done_by_somebody_elses_reboot() {
 }
 
 #[test]
-fn a_stored_node_that_reached_verifying_without_its_command_fails() {
-    let mut world = World::new(1, &json!({}));
-    let mut entry = json!(world.use_exec().store_as_released().entry("n1"));
-    entry["phase"] = json!("Verifying");
-    world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
-    assert_eq!(world.complete("n1").state(), "n1=Failed/MaintenanceEnded");
+fn a_stored_node_that_reached_verifying_without_the_success_of_its_command_fails() {
+    for (annotations, expected) in [
+        (json!({}), "n1=Failed/MaintenanceEnded"),
+        (
+            json!({EXEC_ANNOTATION: "started", FAILED_ANNOTATION: "exit 1"}),
+            "n1=Failed/ActionFailed",
+        ),
+    ] {
+        let mut world = World::new(1, &json!({}));
+        let mut entry = world.use_exec().store_as_released().entry("n1");
+        entry.phase = Phase::Verifying;
+        world.patch_maintenance(
+            &entry.maintenance,
+            &json!({"metadata": {"annotations": annotations}}),
+        );
+        world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
+        assert_eq!(world.complete("n1").state(), expected);
+    }
 }
 
 #[test]
