@@ -20,7 +20,7 @@ use super::action::{acting, await_command_of_deleted_node};
 use super::attempt::{NodeAttempt, Step};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
-use super::verify::{replacement, verifying};
+use super::verify::{done_replacement, replacement, verifying};
 use super::{begin, record};
 use crate::controllers::noderollout::children::{drained_since, is_released, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::{Explanation, PodScope};
@@ -74,7 +74,7 @@ fn is_irreversible(old: &RolloutNode, step: &Step) -> bool {
 fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     if is_restored(rollout) && !is_deleting(rollout) {
-        return Ok(attempt.stay());
+        return Ok(restored(attempt, taken));
     }
     let mut attempt = begin::observe(attempt)?;
     if let Some(node) = attempt.node.filter(|_| attempt.entry.replacement.is_empty()) {
@@ -103,6 +103,19 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
         }
         _ => Ok(attempt.stay()),
     }
+}
+
+/// The step of a node whose rollout waits for confirmation after a restore. It only finds the replacement that the rollout has
+/// verified since the backup, for which the node would otherwise wait in vain.
+fn restored(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
+    let mut step = attempt.stay();
+    if attempt.node.is_none()
+        && until(attempt.rollout) == Some(Until::Deleted)
+        && let Some(name) = done_replacement(attempt, taken)
+    {
+        name.clone_into(&mut step.entry.replacement);
+    }
+    step
 }
 
 /// Whether the action may have deleted the Node. A Job can do that before the kubelet reports its start, and an external program

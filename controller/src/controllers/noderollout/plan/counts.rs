@@ -64,10 +64,18 @@ pub(super) fn update<'a>(
             .iter()
             .filter(|one| one.entry.phase == Phase::Done && one.entry.replacement.is_empty());
         names.extend(new.filter_map(|one| index.node(&one.entry.name)).map(name_of));
-        // After a restore from a backup, count only the nodes annotated as done, because the annotations are newer than the
-        // status.
-        let counted = if is_restored(rollout) { 0 } else { counts.done };
-        counts.done = counted.max(members(Phase::Done));
+        // After a restore from a backup, count an existing node only if it is annotated as done, because the annotations are newer
+        // than the status.
+        if is_restored(rollout) {
+            let recorded = status
+                .finished_nodes
+                .iter()
+                .filter(|one| one.outcome == Phase::Done);
+            let deleted =
+                recorded.filter(|one| index.node(&one.name).is_none_or(|node| uid_of(node) != one.uid));
+            counts.done = members(Phase::Done).saturating_add(as_count(deleted.count()));
+        }
+        counts.done = counts.done.max(members(Phase::Done));
         // Any member of the previous total that is no longer accounted for counts as gone.
         counts.gone = before
             .total

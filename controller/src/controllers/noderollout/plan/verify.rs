@@ -145,11 +145,23 @@ fn not_ready(
 }
 
 /// The name of the node that replaces a deleted node. A node that this rollout has annotated as done never qualifies.
-///
+pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
+    find_replacement(attempt, taken, false)
+}
+
+/// Like [`replacement`], among the nodes that this rollout has annotated as done.
+pub(super) fn done_replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
+    find_replacement(attempt, taken, true)
+}
+
 /// Prefers a new node of the same name. Otherwise picks the oldest node that the rollout selects, and that was created since the
 /// rollout last started work on the deleted node. That node must be in the control plane if the deleted node was. It must not be
 /// in `taken`, which names the nodes that `status.nodes` already refers to, nor have replaced a finished node.
-pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
+fn find_replacement<'a>(
+    attempt: &NodeAttempt<'a>,
+    taken: &HashSet<String>,
+    is_done: bool,
+) -> Option<&'a str> {
     let entry = &attempt.entry;
     let finished = attempt
         .rollout
@@ -160,7 +172,7 @@ pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>
         .map(|one| (one.replacement.as_str(), &one.end_time))
         .collect();
     let is_new = |node: &&Node| {
-        uid_of(*node) != entry.uid && !RolloutNodeMetadata::is_done(node, uid_of(attempt.rollout))
+        uid_of(*node) != entry.uid && RolloutNodeMetadata::is_done(node, uid_of(attempt.rollout)) == is_done
     };
     let namesake = attempt.pass.index.node(&entry.name).filter(is_new);
     let others = attempt.pool.selected.iter().copied();

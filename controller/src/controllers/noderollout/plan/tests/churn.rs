@@ -1,5 +1,6 @@
 //! Tests a continuous rollout while nodes join the cluster and are deleted.
 
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{FAILED, MEMBER_UID_ANNOTATION};
 use drydock_drain::rollout::RolloutNodeMetadata;
 use kube::ResourceExt as _;
@@ -95,6 +96,37 @@ fn a_replacement_is_done_if_the_rollout_waits_for_the_deletion() {
     ] {
         world.settle().replace_first_by("new").pass(1);
         assert_eq!([world.state(), world.done()], ["", "new"]);
+    }
+}
+
+#[test]
+fn a_restored_rollout_finds_the_replacement_that_it_has_verified_since_the_backup() {
+    for names in [["n1", "n2"], ["a", "b"]] {
+        for is_deleted_at_backup in [false, true] {
+            let mut world = World::new(3, &json!({"action": until("Deleted")}));
+            world.settle().replace_first_by(names[0]).pass(1);
+            let mut backup = world.rollouts.clone();
+            world.nodes.remove("n2");
+            if is_deleted_at_backup {
+                backup = world.pass(1).rollouts.clone();
+            }
+            world.set_spec(&json!({"paused": true}));
+            world.add_node(names[1]);
+            assert_eq!(world.pass(1).done_count(), 2);
+
+            world.rollouts = backup;
+            world.patch_rollout(
+                "r",
+                &json!({"metadata": {"annotations": {RESTORED_ANNOTATION: "then"}}}),
+            );
+            assert_eq!(world.pass(1).done_count(), 1);
+            world.patch_rollout("r", &json!({"metadata": {"annotations": null}}));
+            assert_eq!(
+                (world.pass(1).state().as_str(), world.done_count()),
+                ("n3=Acting", 2),
+                "{names:?}"
+            );
+        }
     }
 }
 
