@@ -274,6 +274,11 @@ impl World<'_> {
         let (rollout, node, is_first) = (run.rollout.clone(), run.node.clone(), run.step == Step::Pulling);
         let worked = self.jobs.worked.insert(run.job.clone(), self.judge.attention);
         self.judge_action(&rollout, &node, worked);
+        // Trouble elsewhere, as with a quorum, has made the controller withdraw the Job just too late.
+        let job = &self.jobs.runs[index].job;
+        if self.judge.is_disturbed && self.with_jobs(|jobs| jobs.values().all(|one| uid(one) != job)) {
+            self.judge.disturb(&node);
+        }
         if self.reboots(index) {
             self.machine(&node).awaits_boot.insert(rollout.clone());
             // The first command reboots the machine, so the kubelet may never report that the pod runs.
