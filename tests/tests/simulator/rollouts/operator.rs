@@ -12,10 +12,12 @@ use tokio::time::Instant;
 
 use super::deeds::{RECOVERY, THEIRS};
 use super::machines::Power;
-use super::objects::{annotation, entries, held_by, is_restored, is_running, items, rollout_of, skips, word};
+use super::objects::{
+    annotation, entries, held_by, is_ended, is_restored, is_running, items, rollout_of, skips, word,
+};
 use super::{World, is_due};
 use crate::backup::Backup;
-use crate::fixture::{is_blocked_by, is_cordoned, name, path, record};
+use crate::fixture::{is_blocked_by, is_cordoned, is_true, name, path, record};
 use crate::scenes::history::uid;
 use crate::scenes::story::{Calls, Fault};
 
@@ -110,6 +112,21 @@ impl World<'_> {
                 && self.is_idle(node)
             {
                 self.end_maintenance(child, true).await?;
+            }
+        }
+        // A maintenance that outlives its rollout is like any other: it stays after its completion, until somebody deletes it.
+        for child in state
+            .all("NodeMaintenance")
+            .into_iter()
+            .filter(|one| is_ended(one))
+        {
+            if let Some(owner) = rollout_of(child)
+                && state
+                    .named("NodeRollout", owner)
+                    .is_none_or(|one| is_true(one, "Complete"))
+                && self.judge.may_be_left(owner, held_by(child))
+            {
+                self.delete(child, None).await?;
             }
         }
         for node in state.all("Node").into_iter().filter(|node| is_cordoned(node)) {
