@@ -1,6 +1,7 @@
 //! NodeRollout: takes a pool of nodes through maintenance a few at a time, with one NodeMaintenance per node.
 
 mod gate;
+mod phase;
 mod record;
 mod status;
 mod trigger;
@@ -11,9 +12,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::gate::{GATES_GUARD, Gate, GateObjects, GatePrometheus, GateTime, TRIGGER_GUARD};
+pub use self::phase::Phase;
 pub use self::record::{ActionResult, FinishedNode, NodeVersions, OutcomeGroup};
 pub use self::status::{
-    BlockedReason, Cause, Counts, NodeReason, NodeRolloutStatus, Phase, ReadyAtStart, RolloutNode, Workload,
+    BlockedReason, Cause, Counts, NodeReason, NodeRolloutStatus, ReadyAtStart, RolloutNode, Workload,
 };
 pub use self::trigger::{Breaker, BreakerStatus, NodeStart, Trigger};
 use crate::metadata::lean;

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::status::Phase;
+use super::phase::Phase;
 use crate::string_enum::string_enum;
 
 string_enum! {

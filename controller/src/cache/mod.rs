@@ -21,6 +21,7 @@ pub mod pod_groups;
 pub(crate) mod related;
 pub mod request;
 pub(crate) mod returned_pods;
+pub mod run_times;
 pub mod scheduling;
 pub mod selectors;
 pub(crate) mod server_pods;

@@ -24,6 +24,7 @@ use serde::{Deserialize, Deserializer};
 use crate::cache::affinity::{Affinity, PackedJson, packed_labels};
 use crate::cache::containers::{self, Containers};
 use crate::cache::pod_condition::{Disruptor, PodCondition};
+use crate::cache::run_times::RunTimes;
 use crate::cache::scheduling::{Gates, SentFields};
 
 /// The annotation that tells the descheduler that evicting this pod takes time, so that an eviction call only starts the
@@ -376,37 +377,6 @@ pub struct PodStatus {
     pub progress: PodProgress,
     /// When its containers ran. Kept only for the pods of a rollout's Jobs.
     pub run_times: Option<Box<RunTimes>>,
-}
-
-/// When the containers of a pod ran, by the clock of its node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RunTimes {
-    /// The first start of a container.
-    pub first: jiff::Timestamp,
-    /// The last start or end of a container.
-    pub last: jiff::Timestamp,
-}
-
-impl RunTimes {
-    fn of<'a>(states: impl Iterator<Item = &'a ContainerState> + Clone) -> Option<Self> {
-        let times = states.flat_map(|state| {
-            let end = state.terminated.as_ref().filter(|end| end.started_at.is_some());
-            [
-                state.running.as_ref().and_then(|run| run.started_at.as_ref()),
-                end.and_then(|end| end.started_at.as_ref()),
-                end.and_then(|end| end.finished_at.as_ref()),
-            ]
-        });
-        // A container that could not be started has the Unix epoch as its start.
-        let times = times
-            .flatten()
-            .map(|time| time.0)
-            .filter(|time| time.as_second() > 0);
-        Some(Self {
-            first: times.clone().min()?,
-            last: times.max()?,
-        })
-    }
 }
 
 #[derive(Default, Deserialize)]

@@ -4,10 +4,18 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
 
 use super::children::rollout_of;
-use super::model::JobScope;
 use crate::cache::pod::Pod;
 use crate::runtime::informer::Change;
 use crate::runtime::sync::lock;
+
+/// The Jobs that one rollout has created.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct JobScope {
+    /// The UID of the rollout.
+    pub rollout: String,
+    /// The namespace of the Jobs.
+    pub namespace: String,
+}
 
 /// The cached pods that belong to a Job and have a rollout's label, by their UID.
 #[derive(Debug, Default)]

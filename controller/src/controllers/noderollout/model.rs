@@ -24,7 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::evaluator::{TriggerEvaluation, TriggerEvaluator};
-use super::job_pods::JobPods;
+use super::job_pods::{JobPods, JobScope};
 use super::surges::SurgePredictor;
 use super::workloads::{WorkloadKey, WorkloadPodCounts};
 use crate::cache::pod::Pod;
@@ -141,15 +141,6 @@ pub enum PodScope {
     OnNode(String),
     /// The pods in this namespace.
     InNamespace(String),
-}
-
-/// The Jobs that one rollout has created.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct JobScope {
-    /// The UID of the rollout.
-    pub rollout: String,
-    /// The namespace of the Jobs.
-    pub namespace: String,
 }
 
 /// Something that the planner has to know from the API, and not from a cache.

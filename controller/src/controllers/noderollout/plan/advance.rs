@@ -210,7 +210,7 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         blocker(attempt)
     };
     if step.entry.phase == Phase::Draining && until(rollout) == Some(Until::Rebooted) {
-        step.entry = begin::with_current_boot(&attempt.with(step.entry), node)?;
+        step.entry = attempt.with(step.entry).with_current_boot(node)?;
     }
     // Do not apply the drain's timeout during the wait for busy pods, because that wait has its own timeout. Restart the drain's
     // timeout when the wait ends.

@@ -140,6 +140,16 @@ impl<'a> NodeAttempt<'a> {
         Self { entry, ..*self }
     }
 
+    /// The entry, with the node's current boot as the one before the action.
+    pub(super) fn with_current_boot(&self, node: &Node) -> Result<RolloutNode, NeedsRead> {
+        let before = self.pass.details(node)?.versions(self.rollout);
+        Ok(RolloutNode {
+            boot_id: before.boot_id.clone(),
+            before: Some(before),
+            ..self.entry.clone()
+        })
+    }
+
     /// Whether the node's action has begun. The module `begin` finds that out.
     pub(super) const fn has_begun(&self) -> bool {
         self.entry.action_start_time.is_some()

@@ -36,7 +36,7 @@ pub(super) fn observe<'a>(attempt: &NodeAttempt<'a>) -> Result<NodeAttempt<'a>, 
         Some(ExecState::Unclaimed) => {
             attempt.entry.action_start_time = None;
             if let Some(node) = attempt.node {
-                attempt.entry = with_current_boot(&attempt, node)?;
+                attempt.entry = attempt.with_current_boot(node)?;
             }
         }
         Some(state) => {
@@ -48,16 +48,6 @@ pub(super) fn observe<'a>(attempt: &NodeAttempt<'a>) -> Result<NodeAttempt<'a>, 
         }
     }
     Ok(attempt)
-}
-
-/// The entry, with the node's current boot as the one before the action.
-pub(super) fn with_current_boot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<RolloutNode, NeedsRead> {
-    let before = attempt.pass.details(node)?.versions(attempt.rollout);
-    Ok(RolloutNode {
-        boot_id: before.boot_id.clone(),
-        before: Some(before),
-        ..attempt.entry.clone()
-    })
 }
 
 /// Whether the drained node has had to wait for the control plane or for Drydock's store.
@@ -73,7 +63,7 @@ pub(super) fn permit(attempt: &NodeAttempt<'_>, node: &Node) -> Result<RolloutNo
         .child
         .and_then(drained_since)
         .map_or(pass.now, |at| at.min(pass.now));
-    let mut entry = with_current_boot(attempt, node)?;
+    let mut entry = attempt.with_current_boot(node)?;
     entry.drain_end_time = Some(whole_seconds(drained));
     entry.phase_time = Some(whole_seconds(pass.now));
     if attempt.is_unobserved() && !was_held(&attempt.entry) {

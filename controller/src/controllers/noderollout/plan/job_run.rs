@@ -9,7 +9,6 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::NodeAttempt;
-use super::begin::with_current_boot;
 use super::pass::NeedsRead;
 use crate::cache::pod::Pod;
 use crate::controllers::jobs;
@@ -125,7 +124,7 @@ pub(super) fn observe<'a>(attempt: &NodeAttempt<'a>) -> Result<NodeAttempt<'a>, 
         if may_have_run && action.is_some_and(|action| action.expect_reboot == Some(true)) {
             entry = with_boot_of_start(attempt, node, &run, job)?;
         } else if !attempt.has_begun() && !run.has_started(job) {
-            entry = with_current_boot(attempt, node)?;
+            entry = attempt.with_current_boot(node)?;
         }
     }
     if !attempt.has_begun() && run.has_started(job) {
@@ -182,7 +181,7 @@ fn with_boot_of_start(
         back.is_some_and(|back| start < Some(back) && back < last)
     };
     if has_run_in_this_boot {
-        return with_current_boot(attempt, node);
+        return attempt.with_current_boot(node);
     }
     Ok(entry)
 }

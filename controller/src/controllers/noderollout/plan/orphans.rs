@@ -14,7 +14,8 @@ use super::job_run::{JobRun, has_ended};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use crate::controllers::noderollout::children::{is_ended, name_of, rollout_of, uid_of};
-use crate::controllers::noderollout::model::{JobScope, PodScope};
+use crate::controllers::noderollout::job_pods::JobScope;
+use crate::controllers::noderollout::model::PodScope;
 
 /// How many lists of Jobs a round makes at most because of the labels of pods, which any tenant can set.
 const MAX_POD_SCOPES: usize = 16;

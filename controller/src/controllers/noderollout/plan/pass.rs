@@ -18,9 +18,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use super::index::Index;
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
-use crate::controllers::noderollout::model::{
-    Explanation, GateSet, JobScope, LiveReads, NodeDetails, PodScope, Read,
-};
+use crate::controllers::noderollout::job_pods::JobScope;
+use crate::controllers::noderollout::model::{Explanation, GateSet, LiveReads, NodeDetails, PodScope, Read};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// How often an unusable Job template is read again, in seconds.
