@@ -42,6 +42,7 @@ spec:
           - name: patch
             image: $2
             imagePullPolicy: Never
+            securityContext: {runAsUser: 0}
             args: [sh, -c, ": >/log/begun; until [ -e /log/done ]; do busybox sleep 1; done; exit 1"]
             volumeMounts: [{name: log, mountPath: /log}]
           volumes: [{name: log, hostPath: {path: /var/log, type: Directory}}]
