@@ -9,10 +9,13 @@ pub struct RunTimes {
     pub first: jiff::Timestamp,
     /// The last start or end of a container.
     pub last: jiff::Timestamp,
+    /// Whether all containers have terminated. The kubelet reports that before the pod's last phase.
+    pub have_ended: bool,
 }
 
 impl RunTimes {
     pub(super) fn of<'a>(states: impl Iterator<Item = &'a ContainerState> + Clone) -> Option<Self> {
+        let have_ended = states.clone().all(|state| state.terminated.is_some());
         let times = states.flat_map(|state| {
             let end = state.terminated.as_ref().filter(|end| end.started_at.is_some());
             [
@@ -29,6 +32,7 @@ impl RunTimes {
         Some(Self {
             first: times.clone().min()?,
             last: times.max()?,
+            have_ended,
         })
     }
 }

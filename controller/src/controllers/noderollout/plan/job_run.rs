@@ -32,6 +32,8 @@ pub(super) struct JobRun {
     last: Option<Timestamp>,
     /// Whether a container has vanished without an exit, as in a reboot.
     has_lost_container: bool,
+    /// Whether a pod that is not restarted has run its last container, whatever its phase still says.
+    has_stopped: bool,
 }
 
 impl JobRun {
@@ -45,7 +47,9 @@ impl JobRun {
             run.succeeded += i32::from(status.phase.as_deref() == Some("Succeeded"));
             run.failed += i32::from(status.phase.as_deref() == Some("Failed"));
             run.has_lost_container |= status.has_lost_container;
+            run.has_stopped |= status.progress == PodProgress::BackingOff;
             if let Some(times) = &status.run_times {
+                run.has_stopped |= times.have_ended;
                 run.first = run.first.into_iter().chain([times.first]).min();
                 run.last = run.last.max(Some(times.last));
             }
@@ -156,7 +160,7 @@ fn with_boot_of_start(
         .as_ref()
         .map(|before| before.boot_id.clone())
         .unwrap_or_default();
-    let has_ended = run.has_started(job) && !run.has_active_pod();
+    let has_ended = run.has_started(job) && (run.has_stopped || !run.has_active_pod());
     // When the node came back. The condition Ready does not always show a quick reboot.
     let since = entry.phase_time.as_ref().map(|time| time.0);
     let back = details

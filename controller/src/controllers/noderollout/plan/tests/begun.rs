@@ -143,6 +143,24 @@ fn a_job_whose_first_command_reboots_is_done_although_its_pod_never_showed_as_ru
 }
 
 #[test]
+fn a_job_whose_first_command_reboots_is_done_although_its_pods_phase_follows_its_containers_end() {
+    for (reason, code, end) in [("Unknown", 255, 200), ("Error", 143, 151), ("Completed", 0, 151)] {
+        let mut world = with_job("pulling", true);
+        world.now = 200;
+        world.boot("n1");
+        let state =
+            json!({"exitCode": code, "reason": reason, "startedAt": time(150), "finishedAt": time(end)});
+        world
+            .pass(1)
+            .report_container("Pending", &json!({"terminated": state}));
+        if world.pass(1).done_count() == 0 {
+            world.report_ended(reason, 150, end);
+        }
+        assert_eq!(world.pass(1).done_count(), 1, "{reason}");
+    }
+}
+
+#[test]
 fn a_job_whose_pod_fails_without_a_start_fails_its_node_whatever_the_boot() {
     let mut world = with_job("pulling", true);
     world.report_container(
