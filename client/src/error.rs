@@ -34,6 +34,22 @@ pub enum Error {
     /// The request of this name was canceled again each time that it was replaced.
     #[error("the EvictionRequest {0} was canceled again each time that it was replaced")]
     Contended(String),
+    /// A drain was given no node.
+    #[error("no node to drain was named")]
+    NoNodes,
+    /// A NodeMaintenance of this name exists, and is not the drain that was asked for.
+    #[error(
+        "the NodeMaintenance {0} exists, but does not drain these nodes: delete it, or choose another name"
+    )]
+    NameInUse(String),
+    /// Not all nodes of a drain exist. The others are drained, and stay out of service.
+    #[error("only {found} of the {named} nodes to drain exist")]
+    UnknownNodes {
+        /// How many nodes were named.
+        named: usize,
+        /// How many of them exist.
+        found: usize,
+    },
 }
 
 impl Error {
@@ -43,6 +59,15 @@ impl Error {
         match self {
             Self::Rejected(status) => Some(status.code),
             _ => None,
+        }
+    }
+
+    /// Whether the same call may succeed later, as after a restart of the server.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Rejected(status) => matches!(status.code, 404 | 429 | 500..) && !self.is_not_found(),
+            Self::Client(_) | Self::Timeout => true,
+            _ => false,
         }
     }
 

@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, O
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::evictionhook::FailurePolicy;
 use crate::metadata::lean;
 use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
@@ -74,13 +75,26 @@ pub struct EvictionInterceptorSpec {
     /// Set this to controller if the interceptor is the controller that owns the pods. Otherwise leave it unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<InterceptorRole>,
-    /// How many seconds this interceptor may go without a heartbeat before it is skipped. If the EvictionRequest has a
-    /// shorter heartbeatDeadlineSeconds, the shorter time applies.
+    /// How many seconds this interceptor may go without a heartbeat, from 600 to 86400. This replaces the default
+    /// heartbeatDeadlineSeconds of an EvictionRequest. If a request has another value than that default, the shorter
+    /// time applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_deadline_seconds: Option<i32>,
+    /// What happens when the interceptor misses its heartbeat deadline. Continue, the default, skips the interceptor.
+    /// Block keeps the pod until the interceptor returns, or a requester's deadline or ignoreBudgetsAfter has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<FailurePolicy>,
 }
 
 impl EvictionInterceptorSpec {
+    /// Whether a missed heartbeat deadline keeps the pod. A policy that this release does not know does.
+    #[must_use]
+    pub fn blocks_on_failure(&self) -> bool {
+        self.on_failure
+            .as_ref()
+            .is_some_and(|policy| *policy != FailurePolicy::Continue)
+    }
+
     /// The priority, with the default of the role applied.
     #[must_use]
     pub fn effective_priority(&self) -> i32 {

@@ -5,6 +5,8 @@
 
 pub mod cause;
 #[cfg(feature = "sdk")]
+pub mod drain;
+#[cfg(feature = "sdk")]
 mod error;
 pub mod evictionhook;
 pub mod evictioninterceptor;

@@ -1,5 +1,10 @@
 //! Why a pod or a drain is blocked.
 
+use crate::evictionrequest::INTERCEPTOR_BLOCKED;
+
+/// The maximum length of a reason that an interceptor has made up.
+const MAX_OWN_REASON_BYTES: usize = 63;
+
 macro_rules! reasons {
     (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident,)+ }) => {
         /// The reason of a request's condition `Blocked`, or of a maintenance's blocker.
@@ -36,7 +41,7 @@ reasons! {
         /// Several PDBs select the pod, which the eviction API does not support.
         /// Keep one of them.
         MultipleBudgets,
-        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs.
+        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs, or may not write the PDB's status for a hook.
         /// If it lasts, check kube-controller-manager, or the permissions of drydock-controller.
         BudgetNotObserved,
         /// The disruption controller cannot compute the PDB.
@@ -60,8 +65,8 @@ reasons! {
         /// The pod is deleted and its node is not ready.
         /// Repair the node. If the machine is off for good, taint it with `node.kubernetes.io/out-of-service`.
         NodeUnreachable,
-        /// The active interceptor has sent no heartbeat since its activation.
-        /// Start its program, or wait for the heartbeat deadline.
+        /// The active interceptor has sent no heartbeat since its activation, or has missed its heartbeat deadline under `onFailure: Block`.
+        /// Start its program. Without `onFailure: Block`, the eviction goes on at the heartbeat deadline.
         InterceptorSilent,
         /// Only the kubelet can stop a static pod.
         /// Remove its manifest from the node, or let the node agent stop static pods.
@@ -173,6 +178,30 @@ impl Reason {
         ]
         .into_iter()
         .any(|reason| reason.as_str() == stored)
+    }
+}
+
+/// The reason that the condition `Blocked` gets when an interceptor reports this one.
+///
+/// That is the same reason, if it is one word of up to 63 letters and digits. Any other becomes `InterceptorBlocked`. So does one
+/// that only Drydock may report, since `OwnPod`, for example, tells programs that the drain does not wait for the pod.
+#[must_use]
+pub fn of_interceptor(reported: &str) -> &str {
+    let is_word = reported.len() <= MAX_OWN_REASON_BYTES
+        && reported.starts_with(|first: char| first.is_ascii_alphabetic())
+        && reported.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_reserved = Reason::parse(reported)
+        .is_some_and(|known| known == Reason::Restored || !Reason::OF_REQUESTS.contains(&known));
+    if is_word && !is_reserved {
+        reported
+    } else {
+        INTERCEPTOR_BLOCKED
+    }
+}
+
+impl AsRef<str> for Reason {
+    fn as_ref(&self) -> &str {
+        self.as_str()
     }
 }
 

@@ -34,7 +34,7 @@ checks! {
     DaemonSetPod, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed, EvictionWebhook,
     FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
     HookJobPending, HookNotAccepted, HookOrderConflict, HookSlot, HookWithoutBudget, HookWouldFail,
-    HostPathData, InterceptorAnnotation, InterceptorRule, InterceptorSilent, InterceptorSkipped,
+    HostPathData, InterceptorAnnotation, InterceptorFailsClosed, InterceptorRule, InterceptorSilent, InterceptorSkipped,
     InterceptorUnknown, InvalidAnnotation, Job, KubectlRejects, LongGracePeriod, MultipleBudgets,
     NamespaceTerminating, NewNode, NoPreStop, NoReadinessProbe, NoRoom, NodeDeleting, NodeNotReady,
     NodeReplaced, NodeUnreachable, NotDeleting, NotReached, NotSelected, OtherScheduler, OwnPod,
@@ -71,6 +71,7 @@ impl Check {
                 | Self::HookGroupUsedUp
                 | Self::HookNotAccepted
                 | Self::HookWouldFail
+                | Self::InterceptorFailsClosed
                 | Self::InterceptorRule
         )
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::{EvictionHook, hook_name};
 use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_client::evictionrequest::DEFAULT_HEARTBEAT_DEADLINE_SECONDS;
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
@@ -17,25 +18,49 @@ use serde_json::Value;
 
 use crate::pods::is_application_interceptor;
 
-/// For each interceptor, the shortest heartbeat deadline that one of these EvictionInterceptors sets. It applies if it is shorter
-/// than the request's.
-pub fn heartbeat_deadlines<'a>(
-    rules: impl IntoIterator<Item = &'a EvictionInterceptor>,
-) -> HashMap<String, Duration> {
-    let mut deadlines = HashMap::new();
-    for rule in rules {
-        let seconds = rule
-            .spec
-            .heartbeat_deadline_seconds
-            .and_then(|seconds| u64::try_from(seconds).ok());
-        if let Some(deadline) = seconds.map(Duration::from_secs) {
-            let shortest = deadlines
-                .entry(rule.spec.interceptor_name.clone())
-                .or_insert(deadline);
-            *shortest = deadline.min(*shortest);
+/// What its EvictionInterceptor says about an interceptor that stops sending heartbeats.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HeartbeatPolicy {
+    /// `spec.heartbeatDeadlineSeconds`.
+    pub deadline: Option<Duration>,
+    /// Whether a missed deadline keeps the pod.
+    pub blocks: bool,
+}
+
+impl HeartbeatPolicy {
+    /// For how long the interceptor may be silent in a request with this heartbeat deadline.
+    ///
+    /// The server fills in the request's default, so that value expresses no wish of the requester, and must not cut short
+    /// the time that the application's owner has asked for.
+    #[must_use]
+    pub fn window(self, of_request: Duration) -> Duration {
+        match self.deadline {
+            Some(own)
+                if of_request.as_secs() == u64::from(DEFAULT_HEARTBEAT_DEADLINE_SECONDS.unsigned_abs()) =>
+            {
+                own
+            }
+            Some(own) => own.min(of_request),
+            None => of_request,
         }
     }
-    deadlines
+}
+
+/// The policies of these EvictionInterceptors, by interceptor. An interceptor has at most one, which is named after it.
+pub fn heartbeat_policies<'a>(
+    rules: impl IntoIterator<Item = &'a EvictionInterceptor>,
+) -> HashMap<String, HeartbeatPolicy> {
+    let policy = |rule: &EvictionInterceptor| {
+        let seconds = rule.spec.heartbeat_deadline_seconds;
+        let policy = HeartbeatPolicy {
+            deadline: seconds
+                .and_then(|seconds| u64::try_from(seconds).ok())
+                .map(Duration::from_secs),
+            blocks: rule.spec.blocks_on_failure(),
+        };
+        (rule.spec.interceptor_name.clone(), policy)
+    };
+    rules.into_iter().map(policy).collect()
 }
 
 /// Whether this interceptor of a pod shows that the pod's owner has prepared for its eviction. A drain then evicts the pod even

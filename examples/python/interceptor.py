@@ -1,6 +1,7 @@
 """Delays a pod's eviction until the pod has the annotation `example.com/backup: done`.
 
-All state is on the EvictionRequest, so restarts and cancellations need no code.
+All state is on the EvictionRequest, so a restart needs no code. This program changes nothing, and so has nothing to
+undo when a request is canceled. One that moves data must record what it has begun, and finish or undo that.
 """
 
 import logging
@@ -13,6 +14,7 @@ from kubernetes import client, config
 
 NAME = "backup.example.com"
 GROUP, VERSION, PLURAL = "coordination.k8s.io", "v1alpha3", "evictionrequests"
+RESTORED = "evictionrequest.coordination.k8s.io/restored"
 HEARTBEAT_INTERVAL = timedelta(minutes=3)
 TIMEOUT_SECONDS = 15
 
@@ -23,6 +25,10 @@ def reconcile(api: client.ApiClient, namespace: str, request: dict[str, Any]) ->
     """Reports on one request, if it is this interceptor's turn."""
     metadata, status = request["metadata"], request.get("status", {})
     if NAME not in status.get("activeInterceptors", []):
+        return
+    # The name stays in that list for a moment after a cancellation, and until somebody confirms a restored request.
+    is_wanted = request["spec"].get("requesters") and "deletionTimestamp" not in metadata
+    if not is_wanted or RESTORED in metadata.get("annotations", {}):
         return
     stored = next(entry for entry in status["interceptors"] if entry["name"] == NAME)
     if "completionTime" in stored:

@@ -117,12 +117,6 @@ impl ApiError {
         Self::new(Reason::UnsupportedMediaType, message)
     }
 
-    /// 415 with the text that kube-apiserver's router uses, for a patch of an unsupported type.
-    #[must_use]
-    pub fn unsupported_media_type_route() -> Self {
-        Self::new(Reason::UnsupportedMediaType, "415: Unsupported Media Type").empty_details()
-    }
-
     /// 413: the body exceeds [`BODY_LIMIT`].
     #[must_use]
     pub fn body_too_large() -> Self {

@@ -139,11 +139,6 @@ fn messages_about_requests_are_those_that_clients_match() {
             "the body of the request was in an unknown format - accepted media types include: application/json",
         ),
         (
-            ApiError::unsupported_media_type_route(),
-            415,
-            "415: Unsupported Media Type",
-        ),
-        (
             ApiError::body_too_large(),
             413,
             "Request entity too large: limit is 3145728",

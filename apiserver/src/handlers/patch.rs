@@ -127,6 +127,15 @@ impl Change for Patch<'_> {
     }
 }
 
+/// The types of patches, which a 415 lists.
+const MEDIA_TYPES: [&str; 5] = [
+    "application/json-patch+json",
+    "application/merge-patch+json",
+    "application/strategic-merge-patch+json",
+    "application/apply-patch+yaml",
+    "application/apply-patch+cbor",
+];
+
 fn patch_error(error: PatchError) -> ApiError {
     match &error {
         PatchError::NotJson | PatchError::NotAnObject | PatchError::Decode(_) => {
@@ -154,7 +163,7 @@ pub(super) async fn patch<S: Store>(
         }
         "application/apply-patch+yaml" => return Box::pin(apply::apply(call, body, false)).await,
         "application/apply-patch+cbor" => return Box::pin(apply::apply(call, body, true)).await,
-        _ => return Err(ApiError::unsupported_media_type_route()),
+        _ => return Err(ApiError::unsupported_media_type(&MEDIA_TYPES)),
     };
     let representation = call.negotiate(ResponseKind::Object)?;
     let bytes = body.read().await?;

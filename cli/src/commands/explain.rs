@@ -602,16 +602,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_shortest_heartbeat_deadline_of_the_interceptors_rules_counts() {
+    async fn the_interceptors_rule_says_when_it_is_skipped() {
         let rule = |name: &str, seconds: i32| json!({"spec": {"interceptorName": name, "heartbeatDeadlineSeconds": seconds}});
         let own = |seconds| rule("a.example.com", seconds);
+        let blocking = json!({"spec": {"interceptorName": "a.example.com", "onFailure": "Block"}});
         for (rules, expected) in [
-            (
-                Some(vec![own(900), own(600), rule("b.example.com", 300)]),
-                "skipped in 10m.",
-            ),
-            (Some(vec![own(3600)]), "skipped in 20m."),
-            (None, "skipped in 20m at the latest."),
+            (Some(vec![own(600), rule("b.example.com", 300)]), Some("10m.")),
+            (Some(vec![own(3000)]), Some("50m.")),
+            (Some(vec![blocking]), None),
+            (None, Some("20m, unless its EvictionInterceptor says otherwise.")),
         ] {
             let session = crate::mock::session(move |path| {
                 let request = json!({
@@ -637,7 +636,10 @@ mod tests {
             let subject = ExplainTarget::Pod("shop".to_owned(), "db".to_owned());
             let found = Box::pin(explain_subject(&session, &subject, 9, Vec::new(), &clock)).await;
             let text = json!(found.unwrap().explanations).to_string();
-            assert!(text.contains(expected), "{text}");
+            let skipped = text
+                .split_once("skipped in ")
+                .and_then(|(_, rest)| rest.split('"').next());
+            assert_eq!(skipped, expected, "{text}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::explain::{Facts, RelatedObjects, awaited_pod, explain, neighbour_filter};
-use drydock_drain::interceptors::heartbeat_deadlines;
+use drydock_drain::interceptors::heartbeat_policies;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
 use drydock_drain::surge::ReplicaSetOwner;
@@ -94,8 +94,8 @@ pub(super) async fn related_objects(
         claims,
         requests,
         has_all_requests,
-        heartbeat_deadlines: heartbeat_deadlines(rules.iter().flatten()),
-        lacks_heartbeat_deadlines: rules.is_none(),
+        heartbeat_policies: heartbeat_policies(rules.iter().flatten()),
+        lacks_heartbeat_policies: rules.is_none(),
         ..of_surges
     })
 }
@@ -121,7 +121,7 @@ async fn surge_settings(
     }
 }
 
-/// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can shorten. `None` if they
+/// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can change. `None` if they
 /// cannot be read.
 async fn interceptor_rules(session: &Session, shown: &[Facts<'_>]) -> Option<Vec<EvictionInterceptor>> {
     let mut turns = shown.iter().flat_map(|facts| explain(facts).turns);

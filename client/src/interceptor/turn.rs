@@ -9,7 +9,7 @@ use super::report::{Report, entry_of};
 use super::server::Server;
 use super::state::{End, State};
 use crate::evictionrequest::{CancellationPolicy, EvictionRequest, PodReference};
-use crate::reason::Reason;
+use crate::reason;
 
 /// The turn of an interceptor for one pod. Clones refer to the same turn.
 #[derive(Debug, Clone)]
@@ -99,10 +99,12 @@ impl Turn {
         self.report(|report| report.say(message, None));
     }
 
-    /// Like [`Self::progress`], and makes the request `Blocked` with this reason and message.
-    pub fn blocked(&self, reason: Reason, message: impl Into<String>) {
-        let message = message.into();
-        self.report(|report| report.say(message, Some(reason.as_str())));
+    /// Like [`Self::progress`], and makes the request `Blocked` with this reason and message. The reason is a
+    /// [`Reason`](reason::Reason), or [a word of your own](reason::of_interceptor) such as `NoShardTarget`.
+    pub fn blocked(&self, reason: impl AsRef<str>, message: impl Into<String>) {
+        // The server would reject a malformed reason, and with it every heartbeat.
+        let (reason, message) = (reason::of_interceptor(reason.as_ref()), message.into());
+        self.report(|report| report.say(message, Some(reason)));
     }
 
     /// Tells people when the interceptor expects to complete, by the clock of [`Self::now`].

@@ -152,6 +152,14 @@ async fn reports_are_coalesced_truncated_and_keep_other_conditions() {
     assert_eq!(condition["type"], "InterceptorBlocked");
     assert_eq!(condition["reason"], "ReplacementNotReady");
     assert_eq!(condition["message"], "Not ready.");
+    for (reason, written) in [
+        ("NoShardTarget", "NoShardTarget"),
+        ("no target", "InterceptorBlocked"),
+    ] {
+        turn.blocked(reason, "No node has room.");
+        advance(5).await;
+        assert_eq!(server.status("a")["conditions"][1]["reason"], written);
+    }
 
     complete.send("€".repeat(MAX_MESSAGE_BYTES)).unwrap();
     assert_eq!(turn.ended().await, End::Completed);

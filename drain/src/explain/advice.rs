@@ -20,7 +20,7 @@ use super::{
     Explanation, Facts, PodEvictionState, blocker, budget, hooks, last_reason_to_leave_last, limit, order,
     sentences as text, victims,
 };
-use crate::hints::hint;
+use crate::hints::{CONTROLLER_DOWN, hint};
 use crate::hooks::group::NOT_READY;
 use crate::missing_nodes::MissingNodes;
 use crate::owner::ReplicaSetOwner;
@@ -56,6 +56,9 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
             vec![text_only("Nothing to do: drains do not wait for this pod.")]
         }
         Some(reason) => case.for_reason(reason),
+        None if explanation.state == PodEvictionState::Intercepted && blocked.reason != CONTROLLER_DOWN => {
+            case.intercepted(case.list_interceptors(text::ASK_ABOUT_INTERCEPTOR))
+        }
         None => case.about_drydock(&blocked.reason),
     }
 }

@@ -13,6 +13,7 @@ use drydock_client::evictionrequest::{
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::interceptors::HeartbeatPolicy;
 use crate::node_drain::deadlines;
 use crate::times::timestamp;
 
@@ -57,7 +58,7 @@ pub struct InterceptorProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_finish: Option<Timestamp>,
     /// When the active interceptor is expected to be skipped. For a hook, this is a requester's deadline. For any other
-    /// interceptor, it is the earlier of a requester's deadline and the time at which its next heartbeat is overdue.
+    /// interceptor, it is the earlier of a requester's deadline and the time at which a missed heartbeat ends it, if one can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
     /// The interceptor's latest message.
@@ -82,7 +83,7 @@ pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
 pub(super) fn interceptor_progress(
     request: &EvictionRequest,
     status: &EvictionRequestStatus,
-    rule_deadlines: &HashMap<String, Duration>,
+    policies: &HashMap<String, HeartbeatPolicy>,
 ) -> Vec<InterceptorProgress> {
     let window = request
         .spec
@@ -119,21 +120,24 @@ pub(super) fn interceptor_progress(
             let heartbeat = timestamp(report.heartbeat_time.as_ref());
             // The eviction itself is listed as the last interceptor. It has no deadline, since no other interceptor could take
             // over.
-            let deadline = since
+            let from = since
                 .max(heartbeat)
-                .filter(|_| is_active && target.name != IMPERATIVE_EVICTION && ended.is_none())
-                .and_then(|from| {
-                    let of_rule = rule_deadlines.get(&target.name);
-                    from.checked_add(of_rule.map_or(window, |own| window.min(*own)))
-                        .ok()
-                });
-            let is_hook = hook_name(&target.name).is_some();
-            // For a hook, only a requester's deadline counts: missed heartbeats do not end a hook.
-            let deadline = deadline.and_then(|own| {
-                deadlines::deadline(request)
-                    .into_iter()
-                    .chain((!is_hook).then_some(own))
-                    .min()
+                .filter(|_| is_active && target.name != IMPERATIVE_EVICTION && ended.is_none());
+            let (is_hook, policy) = (
+                hook_name(&target.name).is_some(),
+                policies.get(&target.name).copied().unwrap_or_default(),
+            );
+            let deadline = from.and_then(|from| {
+                // Missed heartbeats do not end a hook, and end an interceptor under `Block` only after an escalation.
+                let missed = from.checked_add(policy.window(window)).ok().filter(|_| !is_hook);
+                let skipped = if policy.blocks {
+                    missed
+                        .zip(request.spec.ignore_budgets_after())
+                        .map(|(one, other)| one.max(other))
+                } else {
+                    missed
+                };
+                deadlines::deadline(request).into_iter().chain(skipped).min()
             });
             InterceptorProgress {
                 name: target.name.clone(),

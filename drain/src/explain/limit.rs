@@ -44,17 +44,18 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
                 format!("The active step is skipped in {next}, at a requester's deadline."),
             )
         } else {
+            let is_known = !facts.related.lacks_heartbeat_policies;
             let end = turn
                 .deadline
-                .filter(|_| reason == Some(Reason::InterceptorSilent));
-            let bound = if facts.related.lacks_heartbeat_deadlines {
-                " at the latest"
-            } else {
+                .filter(|_| is_known && reason == Some(Reason::InterceptorSilent));
+            let unless = if is_known {
                 ""
+            } else {
+                ", unless its EvictionInterceptor says otherwise"
             };
             (
                 end,
-                format!("Without a heartbeat from the interceptor, its step is skipped in {next}{bound}."),
+                format!("Without a heartbeat from the interceptor, its step is skipped in {next}{unless}."),
             )
         });
     }

@@ -25,7 +25,6 @@ mod transient;
 mod victims;
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{
@@ -51,6 +50,7 @@ pub use self::neighbours::neighbour_filter;
 pub(crate) use self::order::{is_drydock, why_it_stays};
 pub use self::replacement::awaited_pod;
 pub use self::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
+use crate::interceptors::HeartbeatPolicy;
 use crate::node_drain::deadlines;
 use crate::returned_pods::was_evicted_long_ago;
 use crate::surge::{Detachment, SurgeMode};
@@ -132,10 +132,10 @@ pub struct RelatedObjects {
     pub requests: Vec<EvictionRequest>,
     /// Whether `requests` covers all namespaces.
     pub has_all_requests: bool,
-    /// The heartbeat deadlines that EvictionInterceptors set, by interceptor. Needed while an application's interceptor is active.
-    pub heartbeat_deadlines: HashMap<String, Duration>,
-    /// Whether `heartbeat_deadlines` is needed, but could not be read.
-    pub lacks_heartbeat_deadlines: bool,
+    /// What EvictionInterceptors say about missed heartbeats, by interceptor. Needed while an application's interceptor is active.
+    pub heartbeat_policies: HashMap<String, HeartbeatPolicy>,
+    /// Whether `heartbeat_policies` is needed, but could not be read.
+    pub lacks_heartbeat_policies: bool,
 }
 
 /// How far a pod's eviction has progressed.
@@ -292,7 +292,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
             .request
             .map_or_else(Vec::new, |request| requester_summaries(request, facts)),
         turns: facts.request.map_or_else(Vec::new, |request| {
-            interceptor_progress::interceptor_progress(request, status, &facts.related.heartbeat_deadlines)
+            interceptor_progress::interceptor_progress(request, status, &facts.related.heartbeat_policies)
         }),
         blocked: blocked::blocked(facts, state),
         awaits_caller: awaits_caller(facts, state),

@@ -18,6 +18,7 @@ pub(super) const TAINT_DEAD_NODE: &str = "Only if the machine is powered off, ma
     corrupt its volume:";
 pub(super) const REPAIR_INTERCEPTOR: &str =
     "Start or repair the program behind the active interceptor. See where that interceptor is declared:";
+pub(super) const ASK_ABOUT_INTERCEPTOR: &str = "The active interceptor reports this reason, so ask the owner of its program. See where that interceptor is declared:";
 pub(super) const CORRECT_ANNOTATION: &str = "Correct the annotation on the pod, and in its workload's template. Then check which interceptors Drydock finds:";
 pub(super) const REPAIR_RULE: &str = "Repair the EvictionInterceptor rule. Drydock cannot tell whether the rule \
     applies to this pod, and so does not evict the pod. If you delete the rule, all pods that it selects can be \

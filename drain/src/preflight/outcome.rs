@@ -173,6 +173,7 @@ impl<'a> OutcomePredictor<'a> {
             | Check::ComesBack
             | Check::ToleratesEverything
             | Check::NodeNotReady
+            | Check::InterceptorFailsClosed
             | Check::HookGroupExhausted => UpgradeOutcome::MayBlock,
             Check::HookWouldFail if step.is_some_and(|step| step.may_stay_for_hook) => {
                 UpgradeOutcome::MayBlock

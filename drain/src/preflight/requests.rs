@@ -2,9 +2,9 @@
 //! evicted, and whatever blocks a request that exists already.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
-use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, INTERCEPTOR_SILENT};
 use drydock_client::reason::Reason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +15,7 @@ use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::scope::SimulatedDrain;
 use crate::checks::Check;
-use crate::interceptors::DeclaredInterceptors;
+use crate::interceptors::{DeclaredInterceptors, HeartbeatPolicy, heartbeat_policies};
 use crate::times::ago;
 use crate::{agent, pod_fields, pods, shell, surge};
 
@@ -27,6 +27,7 @@ pub(super) struct RequestIndex<'a> {
     open: BTreeMap<&'a str, &'a EvictionRequest>,
     /// The cached finding about whether an interceptor runs, by the interceptor's name.
     activity: RefCell<BTreeMap<String, Option<Finding>>>,
+    policies: HashMap<String, HeartbeatPolicy>,
     now: Timestamp,
 }
 
@@ -40,6 +41,7 @@ impl<'a> RequestIndex<'a> {
             facts,
             open,
             activity: RefCell::default(),
+            policies: heartbeat_policies(&facts.rules),
             now,
         }
     }
@@ -105,6 +107,11 @@ impl<'a> RequestIndex<'a> {
             .iter()
             .filter(|one| waits && !is_agent(&one.name))
         {
+            let policy = self.policies.get(&interceptor.name);
+            if policy.is_some_and(|policy| policy.blocks) && !drain.escalates() {
+                findings.push(self.fails_closed(pod, &interceptor.name));
+                continue;
+            }
             let mut all = self.activity.borrow_mut();
             let known = all.entry(interceptor.name.clone());
             findings.extend(
@@ -114,6 +121,33 @@ impl<'a> RequestIndex<'a> {
             );
         }
         findings
+    }
+
+    /// The finding for an interceptor under `onFailure: Block`. It blocks if the pod's request is already waiting for it in vain.
+    fn fails_closed(&self, pod: &Pod, name: &str) -> Finding {
+        let status = self
+            .open
+            .get(pod_fields::uid(pod))
+            .and_then(|request| request.status.as_ref());
+        let is_silent = status.is_some_and(|status| {
+            let mut conditions = status.conditions.iter();
+            status.active_interceptors.iter().any(|active| active == name)
+                && conditions.any(|one| {
+                    one.type_ == BLOCKED && one.status == "True" && one.reason == INTERCEPTOR_SILENT
+                })
+        });
+        let (severity, state) = if is_silent {
+            (Blocks, "It sends no heartbeat.")
+        } else {
+            (Warns, "Make sure that it runs.")
+        };
+        let message = format!(
+            "The EvictionInterceptor of {name} has onFailure: Block, so the pod stays for as long as that program is down. {state}"
+        );
+        severity
+            .finding(Check::InterceptorFailsClosed, message)
+            .because(format!("the pod stays while the interceptor {name} is down"))
+            .with_command(RULES.to_owned())
     }
 
     /// The finding for a pod whose existing request is blocked, for a reason that the simulation may miss, such as a webhook's

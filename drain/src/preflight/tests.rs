@@ -535,6 +535,10 @@ fn interceptors_and_blocked_requests_are_found() {
         .with("requests.0.status.interceptors.0.heartbeatTime", PAST)
         .finds("");
     ruled
+        .with("rules.0.spec.onFailure", "Block")
+        .finds("?InterceptorFailsClosed")
+        .says("a.example.com has onFailure: Block");
+    ruled
         .with(
             "rules.0.spec.matchConditions",
             json!([{"name": "c", "expression": "pod."}]),

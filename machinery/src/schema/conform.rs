@@ -105,6 +105,10 @@ impl Walk {
         value: &mut Value,
         location: Option<&Location<'_>>,
     ) -> Result<(), DecodeError> {
+        // Clients that decode every number as a float, such as Java's, send `2.0` back. A custom resource accepts that.
+        if matches!(schema.shape, Shape::Integer(_) | Shape::IntOrString) && value.is_f64() {
+            normalize_numbers(value, 0)?;
+        }
         match (&schema.shape, &mut *value) {
             (Shape::String | Shape::IntOrString, Value::String(_)) | (Shape::Boolean, Value::Bool(_)) => {
                 Ok(())
@@ -427,6 +431,15 @@ mod tests {
     }
 
     #[test]
+    fn whole_numbers_count_as_integers() {
+        check(
+            json!({"metadata": {"generation": 2.0}, "spec": {"heartbeatDeadlineSeconds": 1e3, "large": -1.0, "port": 80.0}}),
+            &json!({"metadata": {"generation": 2}, "spec": {"heartbeatDeadlineSeconds": 1000, "large": -1, "port": 80}}),
+            &[],
+        );
+    }
+
+    #[test]
     fn numbers_fit_their_width() {
         check(
             json!({"spec": {"heartbeatDeadlineSeconds": 2_147_483_647, "large": i64::MIN, "ratio": 2.0, "port": 80}}),
@@ -436,7 +449,7 @@ mod tests {
         for (number, text) in [
             (json!(2_147_483_648_u64), "2147483648"),
             (json!(1.5), "1.5"),
-            (json!(1e3), "1000.0"),
+            (json!(3e9), "3000000000"),
         ] {
             rejects(
                 json!({ "heartbeatDeadlineSeconds": number }),

@@ -290,8 +290,13 @@ pub async fn other_patch_types_are_rejected(api: &Endpoint) -> Result<()> {
     api.create("a").await?;
     for media_type in ["application/json", "text/plain"] {
         let response = api.caller.patch(&api.path("a"), media_type, &json!({})).await?;
-        let status = response.expect_error(415, "UnsupportedMediaType", "415: Unsupported Media Type")?;
-        assert_eq!(status["details"], json!({}));
+        let status = response.expect(415)?;
+        assert_eq!(status["reason"], "UnsupportedMediaType");
+        let message = status["message"].as_str().unwrap_or_default();
+        assert!(
+            message.contains("application/json-patch+json, application/merge-patch+json"),
+            "{message}"
+        );
     }
     Ok(())
 }

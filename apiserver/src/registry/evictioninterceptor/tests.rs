@@ -58,6 +58,7 @@ fn well_formed_interceptors_are_valid() {
             ],
             "priority": 100_000,
             "heartbeatDeadlineSeconds": 600,
+            "onFailure": "Block",
         }),
         &[],
     );
@@ -138,7 +139,7 @@ fn priority_10000_is_reserved_for_the_role_controller() {
         update(&json!({}), &spec, &[(priority, "FieldValueInvalid", body)]);
     }
     create(
-        &json!({"role": "boss", "heartbeatDeadlineSeconds": 1}),
+        &json!({"role": "boss", "heartbeatDeadlineSeconds": 1, "onFailure": "Fail"}),
         &[
             (
                 "spec.role",
@@ -149,6 +150,11 @@ fn priority_10000_is_reserved_for_the_role_controller() {
                 "spec.heartbeatDeadlineSeconds",
                 "FieldValueInvalid",
                 "Invalid value: 1: must be greater than or equal to 600",
+            ),
+            (
+                "spec.onFailure",
+                "FieldValueNotSupported",
+                "Unsupported value: \"Fail\": supported values: \"Block\", \"Continue\"",
             ),
         ],
     );

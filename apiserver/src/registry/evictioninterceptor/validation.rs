@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::evictionhook::{INTERCEPTOR_DOMAIN, is_reserved_name};
+use drydock_client::evictionhook::{FailurePolicy, INTERCEPTOR_DOMAIN, is_reserved_name};
 use drydock_client::evictioninterceptor::{
     CONTROLLER_PRIORITY, EvictionInterceptorSpec, InterceptorRole, MAX_MATCH_CONDITIONS, MatchCondition,
     PRIORITIES,
@@ -90,6 +90,13 @@ pub(super) fn validate_rule(
             &path.child("heartbeatDeadlineSeconds"),
             seconds,
             &HEARTBEAT_DEADLINE_SECONDS,
+        ));
+    }
+    if let Some(FailurePolicy::Other(other)) = &spec.on_failure {
+        errors.push(FieldError::not_supported(
+            &path.child("onFailure"),
+            other.as_str(),
+            FailurePolicy::KNOWN,
         ));
     }
     errors

@@ -183,7 +183,7 @@ type EvictionInterceptorList struct {
 }
 
 type EvictionInterceptorSpec struct {
-	// How many seconds this interceptor may go without a heartbeat before it is skipped. If the EvictionRequest has a shorter heartbeatDeadlineSeconds, the shorter time applies.
+	// How many seconds this interceptor may go without a heartbeat, from 600 to 86400. This replaces the default heartbeatDeadlineSeconds of an EvictionRequest. If a request has another value than that default, the shorter time applies.
 	HeartbeatDeadlineSeconds *int32 `json:"heartbeatDeadlineSeconds,omitempty"`
 	// The name of the interceptor: a fully qualified domain name, optionally followed by a path.
 	InterceptorName string `json:"interceptorName"`
@@ -193,6 +193,8 @@ type EvictionInterceptorSpec struct {
 	MatchConditions []MatchCondition `json:"matchConditions,omitempty"`
 	// Selects the namespaces of the pods. If unset, all namespaces are selected.
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
+	// What happens when the interceptor misses its heartbeat deadline. Continue, the default, skips the interceptor. Block keeps the pod until the interceptor returns, or a requester's deadline or ignoreBudgetsAfter has passed.
+	OnFailure string `json:"onFailure,omitempty"`
 	// Selects the pods. If unset, all pods are selected.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
 	// Orders the interceptors of a pod: the highest priority runs first. From 0 to 100000. The priority 10000 is reserved for the role controller.

@@ -144,7 +144,7 @@ fn active_interceptor(request: &EvictionRequest) -> &str {
 }
 
 fn unresponsive(interceptor: &str) -> EventContent {
-    let note = format!("Interceptor {interceptor} has sent no heartbeat since it was activated.");
+    let note = format!("Interceptor {interceptor} sends no heartbeat.");
     EventContent::warning("Unresponsive", "Intercept", note)
 }
 

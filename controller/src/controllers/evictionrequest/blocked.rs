@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
-use drydock_client::reason::Reason;
+use drydock_client::reason::{self, Reason};
 use drydock_drain::pods::STUCK_TERMINATING_AFTER;
 use jiff::Timestamp;
 
@@ -43,6 +43,8 @@ pub enum BlockedUpdate {
     Clear,
     /// The condition is True, for this cause.
     Set(Blocked),
+    /// The condition is True, with a reason that the active interceptor has made up.
+    Copy(StoredCondition),
 }
 
 impl BlockedUpdate {
@@ -51,7 +53,10 @@ impl BlockedUpdate {
     pub fn differs_from(&self, stored: Option<&StoredCondition>) -> bool {
         match (self, stored) {
             (Self::Keep, _) | (Self::Clear, None) => false,
-            (Self::Clear, Some(_)) | (Self::Set(_), None) => true,
+            (Self::Clear, Some(_)) | (Self::Set(_) | Self::Copy(_), None) => true,
+            (Self::Copy(reported), Some(stored)) => {
+                reported.reason != stored.reason || reported.message != stored.message
+            }
             (Self::Set(blocked), Some(stored)) => {
                 blocked.reason.as_str() != stored.reason || blocked.message != stored.message
             }
@@ -100,18 +105,36 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate
     }
 }
 
-/// Converts the active interceptor's condition `InterceptorBlocked` to `Blocked`. Returns `None` if its reason is not valid for
-/// `Blocked`.
+/// Converts the active interceptor's condition `InterceptorBlocked` to `Blocked`.
 #[must_use]
-pub fn by_interceptor(reported: &StoredCondition) -> Option<BlockedUpdate> {
-    // Ignore the reason `Restored` from an interceptor. It is for requests that were restored from a backup, and the controller
-    // would clear it at once on any other request.
-    let is_valid = |reason: &Reason| Reason::OF_REQUESTS.contains(reason) && *reason != Reason::Restored;
-    Some(BlockedUpdate::Set(Blocked {
-        reason: Reason::parse(&reported.reason).filter(is_valid)?,
-        message: truncate_cause(&reported.message).to_owned(),
-        since: reported.since,
-    }))
+pub fn by_interceptor(reported: &StoredCondition) -> BlockedUpdate {
+    let reason = reason::of_interceptor(&reported.reason);
+    let (message, since) = (truncate_cause(&reported.message).to_owned(), reported.since);
+    match Reason::parse(reason) {
+        Some(reason) => BlockedUpdate::Set(Blocked {
+            reason,
+            message,
+            since,
+        }),
+        None => BlockedUpdate::Copy(StoredCondition {
+            reason: reason.to_owned(),
+            message,
+            since,
+        }),
+    }
+}
+
+/// The condition `Blocked` for an interceptor that has missed its heartbeat deadline under `onFailure: Block`.
+#[must_use]
+pub fn by_failed_interceptor(name: &str, since: Timestamp) -> BlockedUpdate {
+    BlockedUpdate::Set(Blocked {
+        reason: Reason::InterceptorSilent,
+        message: format!(
+            "Interceptor {name} has sent no heartbeat since {since}. The pod stays until the interceptor returns, because its \
+             EvictionInterceptor has onFailure: Block."
+        ),
+        since,
+    })
 }
 
 /// Reports `Blocked` if the active interceptor is overdue with its first heartbeat.

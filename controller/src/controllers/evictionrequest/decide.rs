@@ -170,7 +170,7 @@ impl Step {
 /// A Warning Event to publish along with the step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestWarning {
-    /// The active interceptor has sent no heartbeat since its activation.
+    /// The active interceptor has sent no heartbeat since its activation, or blocks the request after a missed one.
     Unresponsive(String),
     /// Faults in the pod's declarations of interceptors.
     FaultyDeclarations(Vec<String>),
@@ -229,6 +229,17 @@ impl DecisionWithBlocked {
             decision: Decision::now(step),
             blocked_update: BlockedUpdate::Keep,
         }
+    }
+
+    /// Adds the warning about the active interceptor, if its silence blocks the request.
+    fn warning_of_silence(mut self, active: &InterceptorState) -> Self {
+        if matches!(&self.blocked_update, BlockedUpdate::Set(blocked) if blocked.reason == Reason::InterceptorSilent)
+        {
+            self.decision
+                .warnings
+                .push(RequestWarning::Unresponsive(active.name.clone()));
+        }
+        self
     }
 
     /// The final decision. `blocked_update` is applied only if there is no other step to take.
@@ -415,10 +426,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
         return activate(snapshot, pod, target, Some(ActivationReason::DeadlinePassed));
     }
     // Find what blocks the eviction, and when the passing of time alone may change that.
-    let reported = request
-        .interceptor_blocked
-        .as_ref()
-        .and_then(blocked::by_interceptor);
+    let reported = request.interceptor_blocked.as_ref().map(blocked::by_interceptor);
     let (update, changes_at) = match (&pod.deletion, reported, daemon_set_exemption(pod, active)) {
         (Some(deletion), ..) => blocked::by_deletion(deletion, now),
         (None, Some(update), _) => (update, None),
@@ -452,16 +460,21 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
     if hook_name(&active.name).is_some() {
         return DecisionWithBlocked::wait(update, changes_at);
     }
-    let window = active
-        .rule_deadline
-        .map_or(request.heartbeat_deadline, |deadline| {
-            deadline.min(request.heartbeat_deadline)
-        });
+    let window = active.policy.window(request.heartbeat_deadline);
     let base = active.activated_at.max(active.heartbeat_at);
-    let Some(deadline) = base.and_then(|base| after(base, window.saturating_add(DEADLINE_MARGIN))) else {
+    let deadline = base.and_then(|base| after(base, window.saturating_add(DEADLINE_MARGIN)));
+    let Some((silent_since, deadline)) = base.zip(deadline) else {
         return DecisionWithBlocked::wait(update, changes_at);
     };
     if deadline <= now {
+        // As with a hook, an escalation overrides `Block`. A terminating pod has nothing left to protect.
+        if active.policy.blocks && !request.ignores_budgets(now) && pod.deletion.is_none() {
+            return DecisionWithBlocked::wait(
+                blocked::by_failed_interceptor(&active.name, silent_since),
+                None,
+            )
+            .warning_of_silence(active);
+        }
         if let Some(names) = &request.caller.gave_up_annotation {
             return DecisionWithBlocked::step(Step::recording_give_up(names.clone()));
         }
@@ -470,14 +483,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
             complete: window < request.heartbeat_deadline,
         });
     }
-    let mut supervision = DecisionWithBlocked::wait(update, changes_at.into_iter().chain([deadline]));
-    if let BlockedUpdate::Set(blocked) = &supervision.blocked_update
-        && blocked.reason == Reason::InterceptorSilent
-    {
-        let warning = RequestWarning::Unresponsive(active.name.clone());
-        supervision.decision.warnings.push(warning);
-    }
-    supervision
+    DecisionWithBlocked::wait(update, changes_at.into_iter().chain([deadline])).warning_of_silence(active)
 }
 
 /// `pod.exemption`, if the pod belongs to a DaemonSet and the DaemonSet interceptor is active.

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
-use drydock_connect::objects::Api;
+use drydock_connect::objects::{Api, is_placeholder};
 pub use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
-use drydock_drain::interceptors::heartbeat_deadlines;
+use drydock_drain::interceptors::heartbeat_policies;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
@@ -108,7 +108,7 @@ impl Observer {
     /// [`Error`] if an API call fails.
     pub async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
         let rules = self.context.stores.interceptors.all();
-        let mut model = status::to_model(request, &heartbeat_deadlines(rules.iter().map(Arc::as_ref)));
+        let mut model = status::to_model(request, &heartbeat_policies(rules.iter().map(Arc::as_ref)));
         let reference = request.spec.target.pod.clone().unwrap_or_default();
         let without_pod = |request, target| {
             Ok(ObservedRequest {
@@ -173,6 +173,13 @@ impl Observer {
         }
         for interceptor in &mut model.interceptors {
             interceptor.is_off = self.options.orders.is_off(&interceptor.name);
+            // An EvictionInterceptor that cannot be decoded may have `onFailure: Block`.
+            let rule = self
+                .context
+                .stores
+                .interceptors
+                .get("", &interceptor.name.replace('/', "."));
+            interceptor.policy.blocks |= rule.is_some_and(|rule| is_placeholder(&rule.metadata));
         }
         model.suspension = suspension(&self.context.stores, request, &pod);
         model.caller = caller(&self.context.stores, request, &pod);

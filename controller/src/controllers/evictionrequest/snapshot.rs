@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 
@@ -163,8 +164,8 @@ pub struct InterceptorState {
     pub heartbeat_at: Option<Timestamp>,
     /// When it completed.
     pub completed_at: Option<Timestamp>,
-    /// The shortest heartbeat deadline that an EvictionInterceptor sets for it.
-    pub rule_deadline: Option<Duration>,
+    /// What its EvictionInterceptor says about missed heartbeats.
+    pub policy: HeartbeatPolicy,
     /// Whether it is built in and turned off.
     pub is_off: bool,
 }

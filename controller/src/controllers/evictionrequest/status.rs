@@ -13,6 +13,7 @@ use drydock_client::evictionrequest::{
 use drydock_client::reason::Reason;
 use drydock_drain::history::PodOutcome;
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -28,12 +29,12 @@ const MIN_HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 const PROGRESSING: &str = "Nothing is known to block the eviction.";
 
-/// Converts the API object to the input of a decision. `rule_deadlines` has the heartbeat deadlines that EvictionInterceptors
-/// set, by interceptor.
+/// Converts the API object to the input of a decision. `policies` has what EvictionInterceptors say about missed heartbeats,
+/// by interceptor.
 #[must_use]
 pub fn to_model<S: std::hash::BuildHasher>(
     request: &EvictionRequest,
-    rule_deadlines: &HashMap<String, Duration, S>,
+    policies: &HashMap<String, HeartbeatPolicy, S>,
 ) -> Request {
     let empty = EvictionRequestStatus::default();
     let status = request.status.as_ref().unwrap_or(&empty);
@@ -48,7 +49,7 @@ pub fn to_model<S: std::hash::BuildHasher>(
                 activated_at: entry.and_then(|entry| time(entry.activation_time.as_ref())),
                 heartbeat_at: entry.and_then(|entry| time(entry.heartbeat_time.as_ref())),
                 completed_at: entry.and_then(|entry| time(entry.completion_time.as_ref())),
-                rule_deadline: rule_deadlines.get(&target.name).copied(),
+                policy: policies.get(&target.name).copied().unwrap_or_default(),
                 is_off: false,
             }
         })
@@ -271,6 +272,11 @@ fn set_blocked(status: &mut EvictionRequestStatus, update: &BlockedUpdate, now: 
                 let condition = progressing(status, now);
                 set_condition(&mut status.conditions, condition);
             }
+        }
+        BlockedUpdate::Copy(reported) => {
+            let since = whole_seconds(reported.since);
+            let condition = condition(BLOCKED, true, &reported.reason, &reported.message, status, since);
+            set_condition(&mut status.conditions, condition);
         }
         BlockedUpdate::Set(blocked) => {
             let since = whole_seconds(blocked.since);

@@ -334,12 +334,76 @@ fn interceptor_that_missed_its_deadline_is_passed_over_in_one_step() {
 fn shorter_deadline_of_a_rule_is_told_as_a_timeout_and_sets_the_completion_time() {
     let mut request = with(request(Some(0)), 0, |interceptor| {
         interceptor.activated_at = Some(ago(61));
-        interceptor.rule_deadline = Some(Duration::from_mins(1));
+        interceptor.policy.deadline = Some(Duration::from_mins(1));
     });
     let (message, complete) = assert_skipped(&request, 1, false);
     assert!(complete && message.contains("60 s"), "{message}");
-    request.interceptors[0].rule_deadline = Some(Duration::from_mins(150));
+    request.interceptors[0].policy.deadline = Some(Duration::from_mins(150));
     check(&request, &present(), &Step::Wait, in_seconds(59));
+}
+
+#[test]
+fn a_rule_extends_the_default_deadline_of_its_own_interceptor_only() {
+    let silent = |index, seconds| {
+        let request = with(request(Some(index)), index, |one| {
+            one.activated_at = Some(ago(seconds))
+        });
+        with(request, 0, |one| one.policy.deadline = Some(DAY))
+    };
+    assert_eq!(
+        decided(&silent(0, 1201), &present(), None).next,
+        in_seconds(85_200)
+    );
+    let (message, complete) = assert_skipped(&silent(0, 86_401), 1, false);
+    assert!(!complete && message.contains("86400 s"), "{message}");
+    assert_skipped(&silent(1, 1201), 2, true);
+    let impatient = Request {
+        heartbeat_deadline: Duration::from_mins(10),
+        ..silent(0, 601)
+    };
+    assert_skipped(&impatient, 1, false);
+}
+
+#[test]
+fn a_silent_interceptor_under_block_keeps_its_pod_until_it_returns_or_is_overridden() {
+    let mut request = with(request(Some(0)), 0, |one| {
+        (one.activated_at, one.heartbeat_at) = (Some(ago(9000)), Some(ago(5000)));
+        one.policy.blocks = true;
+    });
+    let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decided(&request, &present(), None).step else {
+        panic!("not blocked")
+    };
+    assert_eq!(
+        (blocked.reason, blocked.since),
+        (Reason::InterceptorSilent, ago(5000))
+    );
+    assert!(blocked.message.contains(&format!(
+        "a.example.com has sent no heartbeat since {}",
+        ago(5000)
+    )));
+    request.blocked = Some(stored(&blocked));
+    check(&request, &present(), &Step::Wait, None);
+
+    let returned = with(request.clone(), 0, |one| one.heartbeat_at = Some(ago(0)));
+    check(
+        &returned,
+        &present(),
+        &Step::RecordBlocked(BlockedUpdate::Clear),
+        in_seconds(1201),
+    );
+    let escalated = |at| Request {
+        ignore_budgets_after: at,
+        ..request.clone()
+    };
+    check(&escalated(in_seconds(7)), &present(), &Step::Wait, in_seconds(7));
+    assert_skipped(&escalated(in_seconds(0)), 1, false);
+    request.deadline = Some(ago(1));
+    let skip = Step::Activate {
+        index: 2,
+        reason: Some(ActivationReason::DeadlinePassed),
+        evict: true,
+    };
+    check(&request, &present(), &skip, None);
 }
 
 #[test]

@@ -231,11 +231,14 @@ fn model_contains_what_is_stored() {
     status["interceptors"][1]["activationTime"] = json!("1970-01-01T00:01:00Z");
     status["podEvictionStatus"] =
         json!({"failedAPIEvictionCounter": 2, "lastAttemptTime": "1970-01-01T00:01:10Z"});
-    let rule_deadlines = HashMap::from([(NAMES[0].to_owned(), Duration::from_secs(9))]);
-    let model = to_model(&request(&status), &rule_deadlines);
+    let policy = HeartbeatPolicy {
+        deadline: Some(Duration::from_secs(9)),
+        blocks: true,
+    };
+    let model = to_model(&request(&status), &HashMap::from([(NAMES[0].to_owned(), policy)]));
     assert_eq!((model.active, model.processed, model.generation), (Some(1), 1, 3));
     assert_eq!(model.interceptors[1].activated_at, Some(at(60)));
-    assert_eq!(model.interceptors[0].rule_deadline, Some(Duration::from_secs(9)));
+    assert_eq!(model.interceptors[0].policy, policy);
     assert_eq!(model.heartbeat_deadline, Duration::from_mins(20));
     assert_eq!(
         (model.last_attempt_at, model.next_attempt_at),

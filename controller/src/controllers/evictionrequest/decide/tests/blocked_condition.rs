@@ -74,23 +74,26 @@ fn a_new_request_waits_for_its_group_to_be_read() {
 }
 
 #[test]
-fn an_interceptor_can_report_reasons_of_blocked_only() {
+fn an_interceptor_can_report_any_reason_but_those_that_are_reserved() {
     for (reason, expected) in [
-        ("ReplacementNotReady", Some(Reason::ReplacementNotReady)),
-        ("Budget", Some(Reason::Budget)),
-        ("Restored", None),
-        ("OwnPod", None),
-        ("MadeUp", None),
+        ("ReplacementNotReady", "ReplacementNotReady"),
+        ("NoShardTarget", "NoShardTarget"),
+        ("Restored", "InterceptorBlocked"),
+        ("OwnPod", "InterceptorBlocked"),
+        ("No,Target", "InterceptorBlocked"),
     ] {
-        let request = Request {
+        let mut request = Request {
             interceptor_blocked: Some(stored(reason, 1)),
             ..request(Some(0))
         };
-        assert_eq!(
-            blocked_reason(&decided(&request, &present(), None).step),
-            expected,
-            "{reason}"
-        );
+        let written = match decided(&request, &present(), None).step {
+            Step::RecordBlocked(BlockedUpdate::Set(known)) => super::stored(&known),
+            Step::RecordBlocked(BlockedUpdate::Copy(own)) => own,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(written, stored(expected, 1));
+        request.blocked = Some(written);
+        check(&request, &present(), &Step::Wait, None);
     }
 }
 
