@@ -224,7 +224,7 @@ test-tools: tools
 
 .PHONY: test-ci
 test-ci: test-tools cluster-binaries ## Runs all other tests that are not slow, and the whole cluster suite on the newest Kubernetes; real nodes need root
-	@CGO_ENABLED=0 go -C clients/go test -trimpath ./interceptor
+	@CGO_ENABLED=0 go -C clients/go test -trimpath ./drain ./interceptor
 	@$(CARGO_TEST) --doc --quiet
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --tier=rest
 

@@ -3,6 +3,7 @@
 package interceptor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -24,6 +25,7 @@ const resource = "evictionrequests"
 //
 // It must be idempotent: it is called again after an error, with backoff, and after a restart. Its context is canceled
 // when the request is canceled or deleted, the pod is gone, the interceptor is skipped, or the program stops.
+// [Turn.Ended] tells these apart.
 type Func func(ctx context.Context, turn *Turn) (string, error)
 
 // Interceptor is a Runnable of controller-runtime. Run one replica, or elect a leader.
@@ -31,8 +33,8 @@ type Interceptor struct {
 	client          rest.Interface
 	namespace, name string
 	intercept       Func
-	// The server rejects times that differ from its own, so the local clock only measures intervals.
-	serverTime atomic.Pointer[time.Time]
+	// How far the server's clock is ahead, as a Duration. The server rejects times that differ from its own.
+	skew atomic.Int64
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)
@@ -50,7 +52,7 @@ func New(config *rest.Config, namespace, name string, intercept Func) (*Intercep
 			response, err := next.RoundTrip(request)
 			if err == nil {
 				if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
-					i.serverTime.Store(&date)
+					i.skew.Store(int64(time.Until(date)))
 				}
 			}
 			return response, err
@@ -69,25 +71,28 @@ func (i *Interceptor) Start(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	// The informer calls its handlers one at a time.
-	turns := map[types.UID]context.CancelFunc{}
-	stop := func(object any) {
+	turns := map[types.UID]*Turn{}
+	deleted := func(object any) {
 		if missed, ok := object.(cache.DeletedFinalStateUnknown); ok {
 			object = missed.Obj
 		}
 		if request, ok := object.(*v1alpha3.EvictionRequest); ok && turns[request.UID] != nil {
-			turns[request.UID]()
+			turns[request.UID].end(cmp.Or(interruption(request), Canceled))
 			delete(turns, request.UID)
 		}
 	}
 	observe := func(object any) {
 		request := object.(*v1alpha3.EvictionRequest)
-		if activeEntry(request, i.name) < 0 {
-			stop(request)
-		} else if turns[request.UID] == nil {
-			var turnCtx context.Context
-			turnCtx, turns[request.UID] = context.WithCancel(ctx)
-			turn := &Turn{Request: request.DeepCopy(), interceptor: i}
-			running.Go(func() { turn.run(turnCtx) })
+		turn, active := turns[request.UID], activeEntry(request, i.name) >= 0
+		if turn != nil {
+			turn.observe(request)
+		} else if active {
+			turn = newTurn(ctx, i, request)
+			turns[request.UID] = turn
+			running.Go(turn.run)
+		}
+		if !active {
+			delete(turns, request.UID)
 		}
 	}
 	_, informer := cache.NewInformerWithOptions(cache.InformerOptions{
@@ -95,10 +100,10 @@ func (i *Interceptor) Start(ctx context.Context) error {
 		ObjectType:    &v1alpha3.EvictionRequest{},
 		Handler: cache.ResourceEventHandlerFuncs{
 			AddFunc:    observe,
-			DeleteFunc: stop,
+			DeleteFunc: deleted,
 			UpdateFunc: func(old, current any) {
 				if old.(*v1alpha3.EvictionRequest).UID != current.(*v1alpha3.EvictionRequest).UID {
-					stop(old)
+					deleted(old)
 				}
 				observe(current)
 			},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	"drydock.example.com/clients/go/coordination/v1alpha3"
@@ -61,7 +62,7 @@ func (s *server) RoundTrip(call *http.Request) (*http.Response, error) {
 }
 
 // run runs one turn, for at most an hour of the fake clock.
-func (s *server) run(intercept Func) {
+func (s *server) run(intercept Func) End {
 	must(0, json.Unmarshal([]byte(`{
 		"apiVersion": "coordination.k8s.io/v1alpha3", "kind": "EvictionRequest",
 		"metadata": {"namespace": "shop", "name": "a", "uid": "b", "resourceVersion": "1"},
@@ -71,7 +72,9 @@ func (s *server) run(intercept Func) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	i := must(New(&rest.Config{Host: "http://127.0.0.1", Transport: s}, "", "b.example.com", intercept))
-	(&Turn{Request: s.request.DeepCopy(), interceptor: i}).run(ctx)
+	turn := newTurn(ctx, i, s.request.DeepCopy())
+	turn.run()
+	return turn.Ended()
 }
 
 func TestLongWorkSendsHeartbeatsInTheServersTime(t *testing.T) {
@@ -116,6 +119,106 @@ func TestNothingRunsIfTheTurnEndsBeforeTheFence(t *testing.T) {
 				t.Errorf("called for a request that was %s", name)
 				return "", nil
 			})
+		})
+	}
+}
+
+func TestABlockerLastsThroughHeartbeatsUntilTheNextMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{}
+		expect := func(reason string) {
+			t.Helper()
+			s.Lock()
+			defer s.Unlock()
+			var reasons []string
+			for _, condition := range s.request.Status.Conditions {
+				reasons = append(reasons, condition.Reason)
+			}
+			if strings.Join(reasons, " ") != reason {
+				t.Errorf("want %q: %+v", reason, s.request.Status.Conditions)
+			}
+		}
+		end := s.run(func(ctx context.Context, turn *Turn) (string, error) {
+			must(0, turn.Blocked(ctx, "NoShardTarget", "No node has room."))
+			time.Sleep(140 * time.Second)
+			expect("NoShardTarget")
+			must(0, turn.Progress(ctx, "Moving shards."))
+			expect("")
+			must(0, turn.Blocked(ctx, "not a word", "No node has room."))
+			expect("InterceptorBlocked")
+			return "", nil
+		})
+		expect("")
+		if end != Completed {
+			t.Fatal(end)
+		}
+	})
+}
+
+func TestAnExpectedFinishThatHasPassedIsWithdrawn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{}
+		s.run(func(ctx context.Context, turn *Turn) (string, error) {
+			must(0, turn.ExpectFinish(ctx, turn.Now().Add(time.Minute)))
+			if at := s.request.Status.Interceptors[1].ExpectedFinishTime; time.Until(at.Time) != skew+time.Minute {
+				t.Error(at)
+			}
+			return "", errors.Join(turn.ExpectFinish(ctx, turn.Now()), turn.ExpectFinish(ctx, time.Time{}))
+		})
+		if entry := s.request.Status.Interceptors[1]; entry.ExpectedFinishTime != nil || entry.CompletionTime == nil {
+			t.Fatalf("%+v", entry)
+		}
+	})
+}
+
+func TestTheDeadlineIsTheEarliestThatTheWatchHasShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		(&server{}).run(func(_ context.Context, turn *Turn) (string, error) {
+			if deadline, ok := turn.Deadline(); ok {
+				t.Error(deadline)
+			}
+			request := turn.Request.DeepCopy()
+			for _, minutes := range []time.Duration{9, 5, 7} {
+				at := metav1.NewTime(turn.Now().Add(minutes * time.Minute))
+				request.Spec.Requesters = append(request.Spec.Requesters, v1alpha3.Requester{Deadline: &at})
+			}
+			turn.observe(request)
+			if deadline, ok := turn.Deadline(); !ok || deadline.Sub(turn.Now()) != 5*time.Minute {
+				t.Error(deadline)
+			}
+			return "", nil
+		})
+	})
+}
+
+func TestEndedSaysWhyTheTurnIsOver(t *testing.T) {
+	now := metav1.Now()
+	for _, test := range []struct {
+		want   End
+		change func(*v1alpha3.EvictionRequest)
+	}{
+		{Canceled, func(r *v1alpha3.EvictionRequest) { r.Spec.Requesters = nil }},
+		{Canceled, func(r *v1alpha3.EvictionRequest) { r.DeletionTimestamp = &now }},
+		{PodGone, func(r *v1alpha3.EvictionRequest) {
+			r.Status.Conditions = []metav1.Condition{{Type: "Evicted", Status: metav1.ConditionTrue}}
+		}},
+		{Skipped, func(r *v1alpha3.EvictionRequest) { r.Status.ActiveInterceptors = nil }},
+		{Skipped, func(r *v1alpha3.EvictionRequest) { r.Status.Interceptors[1].CompletionTime = &now }},
+		{Stopped, func(r *v1alpha3.EvictionRequest) { r.Annotations = map[string]string{restoredAnnotation: "now"} }},
+		// The program stops after an hour.
+		{Stopped, func(*v1alpha3.EvictionRequest) {}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			end := (&server{}).run(func(ctx context.Context, turn *Turn) (string, error) {
+				request := turn.Request.DeepCopy()
+				test.change(request)
+				turn.observe(request)
+				<-ctx.Done()
+				return "", ctx.Err()
+			})
+			if end != test.want {
+				t.Errorf("got %q, want %q", end, test.want)
+			}
 		})
 	}
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a client-go program of this module, once per machine and version, and prints its path.
 #
-#   build.sh PROGRAM   informer (this folder), encodings or typed (their folders), or example (examples/go)
+#   build.sh PROGRAM   informer (this folder), drain, encodings or typed (their folders), or example (examples/go)
 #   DRYDOCK_CACHE      where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
 # The clients of program typed are generated from the types of clients/go at each build, beside a copy of this module, so that no generated
@@ -36,7 +36,7 @@ generate() {
     --output-dir typed/client/informers --output-pkg "$module/client/informers" "$types"
 }
 
-sources() { find "$source/$package" "$root"/clients/go/{coordination/*,interceptor} -maxdepth "$depth" -name '*.go' -print0 | sort -z | xargs -0 cat; }
+sources() { find "$source/$package" "$root"/clients/go/{coordination/*,drain,interceptor} -maxdepth "$depth" -name '*.go' -print0 | sort -z | xargs -0 cat; }
 key=$({ cat "$source"/go.{mod,sum} "$here/build.sh"; sources; go version; } | sha256sum | cut -c1-12)
 binary=$cache/$program-$key
 if [ ! -x "$binary" ]; then

@@ -19,13 +19,14 @@ use kube::{Api, Client, Config, ResourceExt as _};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::fixture::{Build as _, Cluster, TIMEOUT, go_client, page, pod, repository};
+use crate::fixture::{Build as _, Cluster, TIMEOUT, go_client, is_blocked_by, page, path, pod, repository};
+use crate::plugin::Plugin;
 
 const GUIDE: &str = "docs/guides/write-an-interceptor.md";
 const NAME: &str = "backup.example.com";
 
 /// A namespace with the account of the guide, and one of a requester.
-struct Accounts<'a> {
+pub(super) struct Accounts<'a> {
     cluster: &'a Cluster,
     namespace: String,
     pods: Api<Pod>,
@@ -56,16 +57,21 @@ impl<'a> Accounts<'a> {
             let arguments = ask.split(' ').collect::<Vec<_>>();
             eventually(&ask, TIMEOUT, async || kubectl.ok(&arguments).await.map(Some)).await?;
         }
+        Self::of(cluster, &namespace).await
+    }
+
+    /// The accounts that a namespace has.
+    pub(super) async fn of(cluster: &'a Cluster, name: &str) -> Result<Self> {
         let admin = cluster.control_plane().client().await?;
         Ok(Self {
             cluster,
-            namespace,
+            namespace: name.to_owned(),
             pods: Api::namespaced(admin.clone(), name),
             requests: Api::namespaced(admin, name),
         })
     }
 
-    async fn kubeconfig(&self, account: &str) -> Result<PathBuf> {
+    pub(super) async fn kubeconfig(&self, account: &str) -> Result<PathBuf> {
         let namespace = &self.namespace;
         let token = self
             .cluster
@@ -77,7 +83,7 @@ impl<'a> Accounts<'a> {
             .kubeconfig_with_token(&format!("{namespace}-{account}"), token.trim())
     }
 
-    async fn client(&self, account: &str) -> Result<Client> {
+    pub(super) async fn client(&self, account: &str) -> Result<Client> {
         let kubeconfig = Kubeconfig::read_from(self.kubeconfig(account).await?)?;
         let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
         config.proxy_url = None;
@@ -251,6 +257,46 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
     accounts.requests.delete(&name, &DeleteParams::default()).await?;
     assert_eq!(outcome(&first, &one).await?, Outcome::Deleted);
     Ok(first.withdraw(&one).await?)
+}
+
+#[tokio::test]
+async fn explain_shows_the_reason_that_an_interceptor_has_chosen() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let accounts = Accounts::new(&cluster, "sdk-reason").await?;
+    let requests = Api::namespaced(accounts.client("backup").await?, &accounts.namespace);
+    tokio::spawn(interceptor::run(requests, NAME, |turn| {
+        turn.blocked("NoShardTarget", "No node has room.");
+        std::future::pending()
+    }));
+    let pod = accounts.pod("shard", "running").await?;
+    let requester = Requester::new(accounts.client("default").await?, "test.example.com");
+    let request = path(
+        "EvictionRequest",
+        &accounts.namespace,
+        &requester.request(&pod).await?.name_any(),
+    );
+    cluster
+        .until(&request, |it| is_blocked_by(it, "NoShardTarget"))
+        .await?;
+    let output = Plugin::new(&cluster)
+        .await?
+        .command("explain shard -n sdk-reason")
+        .output()
+        .await?;
+    let printed = String::from_utf8(output.stdout)?;
+    ensure!(
+        printed.contains("NoShardTarget") && printed.contains("No node has room."),
+        "{printed}"
+    );
+
+    // Java's client reads every number of a custom object as a float, and sends it back as one.
+    eventually("the replacement to be accepted", TIMEOUT, async || {
+        let mut read = cluster.get(&request).await?;
+        read["metadata"]["generation"] = json!(read["metadata"]["generation"].as_f64());
+        cluster.caller.put(&request, &read).await?.expect(200).map(Some)
+    })
+    .await
+    .map(drop)
 }
 
 #[test]

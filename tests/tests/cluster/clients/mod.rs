@@ -3,6 +3,7 @@
 mod ansible;
 mod connections;
 mod demo;
+mod drains;
 mod encodings;
 mod examples;
 mod generated;
