@@ -400,10 +400,17 @@ fn activate(
         return DecisionWithBlocked::wait(BlockedUpdate::Clear, None);
     }
     let is_imperative = next == Some(IMPERATIVE_EVICTION);
+    // The activation lifts the `Forbid` of a hook's Job, which may have kept a canceled drain from withdrawing. The checks for an
+    // ended drain apply only after that, so a ready pod's eviction is a step of its own. A pod that the Job has left unready
+    // recovers only by its eviction, which must therefore come before the withdrawal.
+    let may_be_canceled = request.is_cancellation_forbidden && pod.is_ready;
     DecisionWithBlocked::step(Step::Activate {
         index,
         reason,
-        evict: is_imperative && request.last_attempt_at.is_none() && may_evict(request, pod),
+        evict: is_imperative
+            && !may_be_canceled
+            && request.last_attempt_at.is_none()
+            && may_evict(request, pod),
     })
 }
 

@@ -261,6 +261,7 @@ impl Observer {
         TargetPod {
             name: pod.name().to_owned(),
             is_terminal: pod.is_terminal(),
+            is_ready: pod.is_ready(),
             deletion: self.deletion(pod),
             disruption: PodGroupDisruption::Single,
             exemption: if pod.is_mirror() {

@@ -194,6 +194,8 @@ pub struct TargetPod {
     pub name: String,
     /// Whether its phase is Succeeded or Failed.
     pub is_terminal: bool,
+    /// Whether its condition Ready is True.
+    pub is_ready: bool,
     /// Set while it is being deleted.
     pub deletion: Option<PodDeletion>,
     /// Whether this request may evict the pod alone, or the pod's group must be disrupted together.

@@ -15,7 +15,6 @@ mod node_autoscalers;
 pub(crate) mod objects;
 pub(crate) mod opt_ins;
 mod order;
-mod own_request;
 mod partial_decode;
 mod pending_decision;
 mod reconciler;

@@ -37,7 +37,6 @@ use super::blocked_surges::{add_blocking_pdbs, blocking_pdb};
 use super::cluster::WorkloadCaches;
 use super::model::{Verdicts, WorkloadPod, WorkloadStage, WorkloadVerdict};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
-use super::own_request::OwnRequest;
 use super::pending_decision::PendingDecision;
 use super::startups::Startups;
 use super::surge_result::SurgeResult;
@@ -103,7 +102,6 @@ pub(super) struct WorkloadPlan {
     /// The UIDs of the pods on which to set [`WorkloadPod::is_deferred`]: last available replicas that keep waiting after an
     /// aborted surge.
     pub(super) deferred: Vec<String>,
-    pub(super) requests: Vec<OwnRequest>,
 }
 
 impl WorkloadPlan {
@@ -112,7 +110,6 @@ impl WorkloadPlan {
             writes,
             verdicts,
             deferred: Vec::new(),
-            requests: Vec::new(),
         }
     }
 }
@@ -512,7 +509,6 @@ impl Reconciler {
             writes,
             mut verdicts,
             deferred,
-            requests,
         } = (self.interceptor.plan)(&self.cluster, workload);
         let aborts = verdicts
             .values()
@@ -577,12 +573,6 @@ impl Reconciler {
                 .for_each(|pending| pending.clear_failure());
             for (pending, verdict) in completions {
                 pending.report(verdict);
-            }
-        }
-        let drydock = &self.cluster.context.clients.drydock;
-        for request in requests {
-            if !request.send(drydock, self.interceptor.declaration.name).await {
-                return false;
             }
         }
         !results.contains(&PlanWriteResult::Failed)

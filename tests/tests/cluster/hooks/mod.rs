@@ -2,6 +2,7 @@
 //! creates each hook.
 
 mod app;
+mod canceled;
 mod changes;
 mod crashes;
 mod drainers;

@@ -90,24 +90,20 @@ async fn a_replica_that_turns_unready_is_neither_taken_for_the_replacement_nor_d
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
-async fn after_a_cancellation_the_original_returns_if_that_replica_recovers_and_else_leaves() -> Result<()> {
-    for (scope, recovers) in [("older-recovers", true), ("older-lost", false)] {
-        let (_cluster, app) = concurrent(scope).await?;
-        let [original, older, replacement] = failing(&app).await?;
-        app.start_pods().await?;
-        app.reports(&original, "the older replica").await?;
-        app.cancel(&original).await?;
-        app.becomes(&request_of(&original), "Canceled").await?;
-        if recovers {
-            app.set_ready(&older, true).await?;
-            app.gone(&path_of(&replacement)).await?;
-        } else {
-            app.change("Deployment", json!({}).annotation(SURGE_TIMEOUT, "1s"))
-                .await?;
-            app.evicted(&original, "Replaced").await?;
-        }
-        ensure!(!is_terminating(&app.get(&path_of(&older)).await?));
-        ensure!(!json!(app.pods().await?).to_string().contains(MARK));
+async fn after_a_cancellation_the_original_stays_until_that_replica_recovers() -> Result<()> {
+    let (_cluster, app) = concurrent("older-recovers").await?;
+    let [original, older, replacement] = failing(&app).await?;
+    app.start_pods().await?;
+    app.reports(&original, "the older replica").await?;
+    app.cancel(&original).await?;
+    app.becomes(&request_of(&original), "Canceled").await?;
+    app.change("Deployment", json!({}).annotation(SURGE_TIMEOUT, "1s"))
+        .await?;
+    app.set_ready(&older, true).await?;
+    app.gone(&path_of(&replacement)).await?;
+    for pod in [&original, &older] {
+        ensure!(!is_terminating(&app.get(&path_of(pod)).await?));
     }
+    ensure!(!json!(app.pods().await?).to_string().contains(MARK));
     Ok(())
 }

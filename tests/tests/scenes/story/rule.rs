@@ -32,6 +32,8 @@ rules! {
     GroupHolds,
     /// Drydock evicts no pod from a node in service that nobody asks for, except after a surge or hand-over that succeeded.
     NodeInServiceKeepsPods,
+    /// After a canceled drain, Drydock begins no eviction of a ready pod. Cluster Autoscaler's giving up is no cancellation.
+    CancelIsFinal,
     /// A pod that a hook has made unready leaves, or is told to resume.
     HandOverEnds,
     /// A pod that is asked for waits only while the cause that its request names is true.

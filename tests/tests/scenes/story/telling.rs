@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
 use drydock_tests::clients::eventually;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
@@ -18,12 +17,12 @@ use crate::fixture::{
     Build as _, SURGE, Scope, TIMEOUT, is_terminating, is_true, name, node, object, path_of,
 };
 use crate::scenes::downtime::Outage;
-use crate::scenes::findings::{Excuse, Findings};
+use crate::scenes::findings::Findings;
 use crate::scenes::history::{Deed, State, uid};
 use crate::scenes::moves;
 use crate::scenes::play::{play, remove};
 use crate::scenes::plot::Drainer;
-use crate::scenes::rest::{nothing_is_left, reason_of};
+use crate::scenes::rest::nothing_is_left;
 use crate::scenes::scene::{App, Kind, Place};
 use crate::scenes::setup::capacity;
 use crate::scenes::trial::{Trial, is_finished, node_of, serves};
@@ -479,25 +478,6 @@ impl<'a> Narrator<'a> {
         nothing_is_left(self.trial, state)
     }
 
-    /// Waits until nothing is left. Returns an excuse if the operator had to help.
-    async fn clean_up(&self) -> Result<Excuse> {
-        let trial = self.trial;
-        let stranded = |state: &State| {
-            let mut requests = state.all("EvictionRequest").into_iter();
-            requests.find(|one| is_stranded(trial, one)).map(path_of)
-        };
-        let is_clean = |state: &State| self.nothing_is_left(state).is_ok();
-        self.until(CLEAN_UP, |state| is_clean(state) || stranded(state).is_some())
-            .await;
-        let Some(path) = stranded(&trial.history.present()) else {
-            return Ok(None);
-        };
-        self.note("The operator deletes the surge's own request");
-        trial.scope.delete(&path).await?;
-        self.until(CLEAN_UP, is_clean).await;
-        Ok(Some("a hook blocks the surge's own request"))
-    }
-
     async fn end(&self) -> Result<()> {
         let trial = self.trial;
         let last_fault = self
@@ -509,10 +489,7 @@ impl<'a> Narrator<'a> {
             .max();
         sleep_until(last_fault.map_or_else(Instant::now, |end| end + REACTION)).await;
         self.until(EPILOGUE, |state| {
-            state
-                .all("EvictionRequest")
-                .into_iter()
-                .all(|one| is_finished(one) || is_stranded(trial, one))
+            state.all("EvictionRequest").into_iter().all(is_finished)
         })
         .await;
         trial.history.add_deed(Deed::Releases, trial.now().await?);
@@ -526,7 +503,8 @@ impl<'a> Narrator<'a> {
         for app in &trial.scene.apps {
             self.scale(app.name, app.replicas()).await?;
         }
-        let excuse = self.clean_up().await?;
+        self.until(CLEAN_UP, |state| self.nothing_is_left(state).is_ok())
+            .await;
         let left = self.nothing_is_left(&trial.history.present());
         let report = eventually("the report", TIMEOUT, async || {
             let report = trial.stage.report(&trial.scope.name).await?;
@@ -536,7 +514,7 @@ impl<'a> Narrator<'a> {
         let findings = &mut self.facts.borrow_mut().findings;
         let cause = |error: anyhow::Error| error.root_cause().to_string();
         match left {
-            Ok(()) => findings.tally.count(Rule::NothingIsLeft, excuse),
+            Ok(()) => findings.tally.count(Rule::NothingIsLeft, None),
             Err(error) => findings.expect(Rule::NothingIsLeft, false, &cause(error)),
         }
         match report {
@@ -545,13 +523,4 @@ impl<'a> Narrator<'a> {
         }
         Ok(())
     }
-}
-
-/// Whether a failed hook blocks the request for a pod that has stayed detached. It does not expire, so the manual says to delete it.
-fn is_stranded(trial: &Trial<'_>, request: &Value) -> bool {
-    request["spec"]["requesters"] == json!([{"name": DEPLOYMENT_INTERCEPTOR}])
-        && reason_of(request) == "HookFailed"
-        && trial
-            .active_hook(request)
-            .is_some_and(|hook| hook.blocks && hook.never_succeeds())
 }

@@ -343,6 +343,24 @@ fn shorter_deadline_of_a_rule_is_told_as_a_timeout_and_sets_the_completion_time(
 }
 
 #[test]
+fn a_ready_pod_is_not_evicted_in_the_step_that_allows_its_cancellation_again() {
+    for (is_cancellation_forbidden, is_ready, evicts) in
+        [(true, true, false), (true, false, true), (false, true, true)]
+    {
+        let completed = with(request(Some(1)), 1, |one| one.completed_at = Some(ago(0)));
+        let request = Request {
+            is_cancellation_forbidden,
+            ..completed
+        };
+        let step = decided(&request, &Target::Present(TargetPod { is_ready, ..pod() }), None).step;
+        assert!(
+            matches!(step, Step::Activate { index: 2, evict, .. } if evict == evicts),
+            "{step:?}"
+        );
+    }
+}
+
+#[test]
 fn a_rule_extends_the_default_deadline_of_its_own_interceptor_only() {
     let silent = |index, seconds| {
         let request = with(request(Some(index)), index, |one| {

@@ -55,9 +55,6 @@ use crate::interceptors::workloads::order::yield_to_others;
 use crate::interceptors::workloads::surge_result::SurgeResult;
 
 /// How long a pod waits for an unavailable replica to recover, if that replica is older than the pod's surge.
-///
-/// Also how long a queued pod waits before the interceptor may request the eviction of a stranded pod to make way for it. See
-/// `Decision::stranded`.
 const OLDER_REPLICA_WAIT: SignedDuration = SignedDuration::from_secs(30);
 /// If the pods have a `ScheduleAnyway` topology spread: how long a pod waits for the replacements of earlier pods to be
 /// scheduled.
@@ -73,10 +70,9 @@ pub(super) struct Decision<'a> {
     /// Pods that stayed detached after their request was canceled, and now have a new request. Their [`Detachment`] must be
     /// updated to name the new request.
     pub(super) resumed: Vec<&'a WorkloadPod>,
-    /// Pods that have no request, but stay detached because reattaching them would make the ReplicaSet delete an older, unready
-    /// replica. A pod is listed only once its surge has timed out, or another pod has waited for `OLDER_REPLICA_WAIT`.
-    /// `stranded::request` decides whether the interceptor then requests the pod's eviction itself.
-    pub(super) stranded: Vec<&'a WorkloadPod>,
+    /// How many pods have no request, but stay detached because reattaching them would make the ReplicaSet delete an older,
+    /// unready replica. They are in no surge, and so keep no other pod from its own.
+    stranded: usize,
     /// Pods that hold a Lease which their replacement needs in order to become ready. Their [`Detachment`] must be updated to
     /// name that Lease.
     pub(super) lease_holders: Vec<&'a WorkloadPod>,
@@ -152,19 +148,12 @@ fn undo<'a>(view: &View<'a>) -> Decision<'a> {
         .exclude_unsafe_reattachments(&mut reattach)
         .into_iter()
         .filter(|pod| pod.is_canceled());
-    let (mut stranded, resumed): (Vec<_>, Vec<_>) =
+    let (stranded, resumed): (Vec<_>, Vec<_>) =
         canceled.partition(|pod| pod.stage == WorkloadStage::Unrequested);
-    // A stranded pod (one that stays detached without a request) counts against `maxSurge`. So if another pod is waiting for a
-    // surge, request the stranded pod's eviction without waiting for its timeout.
-    let blocks_another_surge = view.owned().any(|pod| {
-        let has_waited = |since| view.timer.now.duration_since(since) >= OLDER_REPLICA_WAIT;
-        pod.needs_replacement() && matches!(pod.stage, WorkloadStage::Active(since) if has_waited(since))
-    });
-    stranded.retain(|pod| blocks_another_surge || view.is_overdue(pod));
     Decision {
         reattach,
         resumed,
-        stranded,
+        stranded: stranded.len(),
         ..Decision::default()
     }
 }
@@ -233,10 +222,11 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             view,
             state: SurgeState::Running,
             counts,
-            detached: count(&|member| member.detachment.is_some()),
+            detached: count(&|member| member.detachment.is_some()).saturating_sub(undone.stranded),
             surging: count(&|member| {
                 member.detachment.is_some() && !(member.has_left_services && member.stage.is_past())
-            }),
+            })
+            .saturating_sub(undone.stranded),
             released: if count(&|member| member.stage == WorkloadStage::Evicting) > 0 {
                 ReleasedPods::Imminent
             } else if count(&|member| member.stage.is_past()) > 0 {

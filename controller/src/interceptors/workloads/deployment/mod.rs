@@ -500,12 +500,10 @@ fn plan_of<'a>(
         );
     }
     let mut writes = reattach(cluster, workload, reattached.into_iter());
-    let (stores, pod_of) = (&cluster.context.stores, |one: &WorkloadPod| {
-        workload.pods.get(&one.uid)
-    });
-    let (resumed, due) = (decision.resumed.into_iter(), decision.stranded.into_iter());
-    writes.extend(resumed.filter_map(|one| stranded::resume(one, pod_of(one)?, identity(deployment))));
-    let requests = due.filter_map(|one| stranded::request(stores, pod_of(one)?, timer.now));
+    let resumed = decision.resumed.into_iter();
+    writes.extend(
+        resumed.filter_map(|one| stranded::resume(one, workload.pods.get(&one.uid)?, identity(deployment))),
+    );
     let lease_holders = decision.lease_holders.into_iter();
     writes.extend(lease_holders.filter_map(|member| record_lease(workload, member, deployment)));
     writes.extend(decision.detach.into_iter().filter_map(|member| {
@@ -535,7 +533,6 @@ fn plan_of<'a>(
         writes,
         verdicts: decision.verdicts,
         deferred: decision.deferred,
-        requests: requests.collect(),
     }
 }
 

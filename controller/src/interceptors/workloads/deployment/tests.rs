@@ -207,9 +207,6 @@ impl World {
             record.request_uid.clone_from(&pod.request_uid);
             unwritten -= 1;
         }
-        for pod in decision.stranded.iter().filter(|_| is_applied()) {
-            self.request(index(&pod.uid));
-        }
         for pod in decision.reattach.iter().filter(|_| is_applied()) {
             let pod = &mut self.pods[index(&pod.uid)];
             let is_too_late = matches!(pod.stage, WorkloadStage::Later | WorkloadStage::Evicting)
@@ -234,7 +231,9 @@ impl World {
             let owned = self
                 .count(|pod| pod.detachment.is_none())
                 .max(deployment.replicas);
-            let total = owned + self.count(|pod| pod.detachment.is_some());
+            // A pod that stays detached after a cancellation is in no surge.
+            let total =
+                owned + self.count(|pod| pod.detachment.is_some() && pod.stage != WorkloadStage::Unrequested);
             assert!(
                 total <= deployment.replicas + deployment.max_surge,
                 "more than maxSurge"

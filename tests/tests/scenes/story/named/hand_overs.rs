@@ -155,3 +155,25 @@ pub(super) fn stuck_deploy_holds_no_hook_without_a_group() -> Story {
     ];
     story(Room::Plenty, vec![web], acts)
 }
+
+/// The first replica is unready at its hook, so the second is not reattached after its drain. It stays all the same, also when
+/// another replica wants a surge.
+pub(super) fn detached_pod_stays_after_its_drain_is_canceled() -> Story {
+    let hook = Hook {
+        is_patient: false,
+        ..ends_readiness("web", Outcome::Hangs)
+    };
+    let web = App {
+        hooks: vec![hook],
+        ..app("web", &[0, 1])
+    };
+    let acts = vec![
+        (0, Act::Cordon(vec![1])),
+        (2, drain(MAINTENANCE, 0, 110, Ending::Returns)),
+        (10, Act::AddNode(2)),
+        (15, drain(Drainer::Patient, 1, 35, Ending::Returns)),
+        (55, drain(Drainer::Patient, 2, 40, Ending::Returns)),
+        (110, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}

@@ -129,35 +129,6 @@ pub(super) fn last_replica_recovers_as_it_is_evicted() -> Story {
     )
 }
 
-/// The first replica is unready at its hook, so the second is not reattached after its drain. It gets a request of its own,
-/// since it is in the way of the next surge.
-pub(super) fn hook_blocks_a_pod_that_stayed_detached() -> Story {
-    let hook = Hook {
-        ends_readiness: true,
-        is_patient: false,
-        ..plain_hook("web0", Outcome::Hangs)
-    };
-    let web = App {
-        hooks: vec![hook],
-        ..app("web", &[0, 1])
-    };
-    let acts = vec![
-        (0, Act::Cordon(vec![1])),
-        (2, drain(MAINTENANCE, 0, 110, Ending::Returns)),
-        (10, Act::AddNode(2)),
-        (15, drain(Drainer::Patient, 1, 35, Ending::Returns)),
-        (55, drain(Drainer::Patient, 2, 40, Ending::Returns)),
-        (110, Act::Has { node: 1, pods: 1 }),
-        (110, Act::StayedUp("web")),
-    ];
-    limit(
-        Rule::NothingIsLeft,
-        "a hook blocks the surge's own request",
-        vec![web],
-        acts,
-    )
-}
-
 /// With every node cordoned there is no surge to stay for. The PDB keeps one pod until there is one.
 pub(super) fn surge_gets_a_node_after_the_last_replica_left() -> Story {
     let web = App {

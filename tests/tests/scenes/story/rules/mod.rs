@@ -1,6 +1,7 @@
 //! What must be true of the whole history of a story. It is judged by the story's own clock and by what happened to the pods,
 //! never by what Drydock says of itself.
 
+mod canceled;
 mod drained;
 mod drainers;
 mod hooks;
@@ -75,6 +76,7 @@ pub(super) fn judge(trial: &Trial<'_>, facts: &Facts) -> Findings {
         judge.group(&mut findings, loss);
         judge.surge(&mut findings, loss);
         judge.last_replica(&mut findings, loss);
+        judge.canceled(&mut findings, loss);
     }
     for pod in trial.history.ever().all("Pod") {
         if let Some(eviction) = trial.history.first(pod, Change::is_deletion).filter(is_eviction) {

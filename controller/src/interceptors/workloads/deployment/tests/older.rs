@@ -106,23 +106,18 @@ fn a_timeout_before_min_ready_seconds_reattaches_nothing() {
 }
 
 #[test]
-fn a_cancellation_awaits_its_recovery_until_the_timeout() {
-    for (recovers, expected) in [(true, "web-1 web-2 web-3"), (false, "web-2 web-3 web-5")] {
-        let mut world = canceled();
-        assert_eq!([1598, 1599].map(|now| world.evict_at(now)), [0, 0]);
-        assert_eq!(names(&world), "web-1 web-2 web-3 web-5");
-        if recovers {
-            world.start_pods();
-            world.pods.sort_by_key(|pod| pod.created);
-        }
-        world.evict_at(1600);
-        world.evict_at(1601);
-        assert_eq!(names(&world), expected);
-    }
+fn a_cancellation_awaits_its_recovery_and_evicts_nothing() {
+    let mut world = canceled();
+    assert_eq!([1599, 1600, 1601, 90_000].map(|now| world.evict_at(now)), [0; 4]);
+    assert_eq!(names(&world), "web-1 web-2 web-3 web-5");
+    world.start_pods();
+    world.pods.sort_by_key(|pod| pod.created);
+    assert_eq!([90_001, 90_002].map(|now| world.evict_at(now)), [0; 2]);
+    assert_eq!(names(&world), "web-1 web-2 web-3");
 }
 
 #[test]
-fn a_new_request_takes_over_the_surge_and_that_of_another_pod_ends_it() {
+fn a_new_request_takes_over_the_surge_and_another_pod_gets_its_own() {
     let mut world = canceled();
     world.request(0);
     world.evict_at(1002);
@@ -132,8 +127,15 @@ fn a_new_request_takes_over_the_surge_and_that_of_another_pod_ends_it() {
 
     let mut world = canceled();
     world.request(1);
-    assert_eq!([1030, 1031, 1061].map(|now| world.evict_at(now)), [0, 0, 1]);
-    assert_eq!(names(&world), "web-2 web-3 web-5");
+    assert_eq!(world.evict_at(1002), 0);
+    assert!(world.pods[1].detachment.is_some());
+    world.pods.last_mut().unwrap().ready_since = Some(at(1002));
+    assert_eq!(world.evict_at(1003), 1);
+    assert!(
+        names(&world).starts_with("web-1 web-3 web-5"),
+        "{}",
+        names(&world)
+    );
 }
 
 #[test]
