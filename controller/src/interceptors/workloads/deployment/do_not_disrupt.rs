@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::cache::pod::Pod;
+use crate::interceptors::workloads::model::WorkloadStage;
 use crate::interceptors::workloads::reconciler::{Workload, WorkloadPlan};
 use crate::interceptors::workloads::write::{WorkloadChange, WorkloadWrite};
 
@@ -22,16 +23,20 @@ fn do_not_disrupt_annotations(pod: &Pod, now: Timestamp) -> Map<String, Value> {
 }
 
 /// Adds the due renewals to a plan. This also annotates pods that an earlier release of Drydock detached without the annotation.
+///
+/// A pod that stays detached without a request is left out. Only Karpenter's eviction can then get it off a node that Karpenter
+/// drains.
 pub(super) fn with_renewals(mut plan: WorkloadPlan, workload: &Workload, now: Timestamp) -> WorkloadPlan {
     let written: HashSet<_> = plan
         .writes
         .iter()
         .filter_map(|write| write.object.uid.clone())
         .collect();
-    let detached = workload
-        .members
-        .iter()
-        .filter(|member| member.detachment.is_some() && !written.contains(&member.uid));
+    let detached = workload.members.iter().filter(|member| {
+        member.detachment.is_some()
+            && member.stage != WorkloadStage::Unrequested
+            && !written.contains(&member.uid)
+    });
     for pod in detached.filter_map(|member| workload.pods.get(&member.uid)) {
         let (metadata, annotations) = (&pod.metadata, do_not_disrupt_annotations(pod, now));
         if !annotations.is_empty() {
@@ -57,8 +62,8 @@ mod tests {
     use super::*;
     use crate::cache::index::Key;
     use crate::fixtures::{api_double, failure, pod};
+    use crate::interceptors::workloads::model::WorkloadPod;
     use crate::interceptors::workloads::model::fixtures::at;
-    use crate::interceptors::workloads::model::{WorkloadPod, WorkloadStage};
 
     fn detached(mut annotations: Map<String, Value>) -> Pod {
         let record = json!({"replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "r", "time": at(0)});
@@ -71,9 +76,13 @@ mod tests {
     }
 
     fn renewals(pod: &Pod, writes: Vec<WorkloadWrite>, second: i64) -> usize {
+        renewals_at(WorkloadStage::Rejected, pod, writes, second)
+    }
+
+    fn renewals_at(stage: WorkloadStage, pod: &Pod, writes: Vec<WorkloadWrite>, second: i64) -> usize {
         let workload = Workload {
             key: Key::of(pod),
-            members: vec![WorkloadPod::new(pod, WorkloadStage::Rejected, "r".to_owned())],
+            members: vec![WorkloadPod::new(pod, stage, "r".to_owned())],
             pods: [(pod.uid().to_owned(), Arc::new(pod.clone()))].into(),
         };
         let plan = WorkloadPlan {
@@ -85,11 +94,15 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_renewed_when_it_is_due_or_missing_unless_the_pod_is_reattached() {
+    fn a_mark_is_renewed_when_it_is_due_or_missing_unless_the_pod_is_reattached_or_has_no_request() {
         let unmarked = detached(Map::new());
         assert_eq!(renewals(&unmarked, Vec::new(), 0), 1);
         let marked = detached(do_not_disrupt_annotations(&unmarked, at(0)));
         assert_eq!([119, 120].map(|now| renewals(&marked, Vec::new(), now)), [0, 1]);
+        assert_eq!(
+            renewals_at(WorkloadStage::Unrequested, &marked, Vec::new(), 120),
+            0
+        );
         let reattach = WorkloadWrite::new(&marked.metadata, WorkloadChange::Reattach, Vec::new());
         assert_eq!(renewals(&marked, vec![reattach], 120), 0);
         assert_eq!(
