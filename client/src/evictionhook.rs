@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::evictioninterceptor::DEFAULT_PRIORITY;
+pub use crate::evictioninterceptor::FailurePolicy;
 use crate::metadata::lean;
 use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
@@ -73,17 +74,6 @@ pub struct EvictionHook {
 
 kubernetes_resource!(EvictionHook, NamespaceResourceScope, "evictionhooks");
 lean!(EvictionHook);
-
-string_enum! {
-    /// What follows a failed action or its timeout.
-    #[non_exhaustive]
-    FailurePolicy {
-        /// The pod stays, and the action is retried with backoff.
-        Block = "Block",
-        /// The eviction continues.
-        Continue = "Continue",
-    }
-}
 
 /// The pods of a hook, and what happens before their eviction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, O
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::evictionhook::FailurePolicy;
 use crate::metadata::lean;
 use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
@@ -37,6 +36,17 @@ pub struct EvictionInterceptor {
 
 kubernetes_resource!(EvictionInterceptor, ClusterResourceScope, "evictioninterceptors");
 lean!(EvictionInterceptor);
+
+string_enum! {
+    /// What follows a failed action or its timeout.
+    #[non_exhaustive]
+    FailurePolicy {
+        /// The pod stays, and the action is retried with backoff.
+        Block = "Block",
+        /// The eviction continues.
+        Continue = "Continue",
+    }
+}
 
 string_enum! {
     /// The role of an interceptor for its pods.

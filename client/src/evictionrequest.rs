@@ -119,7 +119,7 @@ pub struct EvictionRequestSpec {
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
     pub requesters: Vec<Requester>,
     /// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes
-    /// active. From 600 to 86400. Immutable.
+    /// active, unless the interceptor's EvictionInterceptor says otherwise. From 600 to 86400. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("default" = 1200))]
     pub heartbeat_deadline_seconds: Option<i32>,

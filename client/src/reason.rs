@@ -1,7 +1,7 @@
 //! Why a pod or a drain is blocked.
 
-use crate::evictionrequest::INTERCEPTOR_BLOCKED;
-
+/// Stands in for a reason that an interceptor may not report.
+const OTHER_REASON: &str = "InterceptorBlocked";
 /// The maximum length of a reason that an interceptor has made up.
 const MAX_OWN_REASON_BYTES: usize = 63;
 
@@ -41,7 +41,7 @@ reasons! {
         /// Several PDBs select the pod, which the eviction API does not support.
         /// Keep one of them.
         MultipleBudgets,
-        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs, or may not write the PDB's status for a hook.
+        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs.
         /// If it lasts, check kube-controller-manager, or the permissions of drydock-controller.
         BudgetNotObserved,
         /// The disruption controller cannot compute the PDB.
@@ -195,7 +195,7 @@ pub fn of_interceptor(reported: &str) -> &str {
     if is_word && !is_reserved {
         reported
     } else {
-        INTERCEPTOR_BLOCKED
+        OTHER_REASON
     }
 }
 

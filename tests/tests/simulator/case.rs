@@ -24,6 +24,7 @@ use crate::scenes::scene::{Action, App, Kind};
 use crate::scenes::story::{Rule, Story, defaults, tell};
 use crate::scenes::tally::Tally;
 use crate::scenes::twins::comparison::compare;
+use crate::silence;
 use crate::stage::Stage;
 
 /// What the launcher passes to its process.
@@ -49,6 +50,8 @@ pub(crate) enum Case {
     OldAge,
     /// The rollouts of a seed.
     Rollouts(u64),
+    /// Interceptors that are down.
+    Silence,
 }
 
 impl FromStr for Case {
@@ -61,6 +64,7 @@ impl FromStr for Case {
         match text.strip_prefix("twins-") {
             Some(seed) => Ok(Self::Twins(seed.parse()?)),
             None if text == "old-age" => Ok(Self::OldAge),
+            None if text == "silence" => Ok(Self::Silence),
             None => Story::find(text).map(|_| Self::Story(text.to_owned())),
         }
     }
@@ -73,6 +77,7 @@ impl fmt::Display for Case {
             Self::Twins(seed) => write!(f, "twins-{seed}"),
             Self::Rollouts(seed) => write!(f, "rollouts-{seed}"),
             Self::OldAge => f.write_str("old-age"),
+            Self::Silence => f.write_str("silence"),
         }
     }
 }
@@ -105,7 +110,7 @@ impl Case {
                 .and_then(|seed| seed.parse().ok())
                 .unwrap_or_default(),
             Self::Twins(seed) | Self::Rollouts(seed) => *seed,
-            Self::OldAge => 0,
+            Self::OldAge | Self::Silence => 0,
         }
     }
 
@@ -115,6 +120,7 @@ impl Case {
             Self::Twins(seed) => return Box::pin(compare(stage, "twin", &Plot::draw(*seed), None)).await,
             Self::OldAge => return Ok((Findings::default(), Box::pin(old_age::live(stage)).await?)),
             Self::Rollouts(seed) => return Box::pin(rollouts::play(stage, *seed)).await,
+            Self::Silence => return Ok((Findings::default(), Box::pin(silence::last(stage)).await?)),
             Self::Story(path) => path,
         };
         let story = Story::find(path)?;
@@ -226,7 +232,9 @@ impl Launcher {
         let values = match case {
             Case::Twins(seed) => Plot::draw(*seed).drainer.chart_values(),
             Case::Story(path) if Story::find(path)?.has_defaults() => DEFAULTS,
-            Case::Story(_) | Case::OldAge | Case::Rollouts(_) => Drainer::Patient.chart_values(),
+            Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => {
+                Drainer::Patient.chart_values()
+            }
         };
         let (_, chart) = self
             .charts

@@ -34,6 +34,7 @@ mod runtime;
 mod search;
 mod server;
 mod service;
+mod silence;
 mod stage;
 
 #[allow(dead_code, reason = "the cluster suite uses the rest")]
@@ -128,6 +129,12 @@ async fn rollouts_keep_their_rules_whatever_the_operator_does() -> Result<()> {
 #[ignore = "slow: make test-all"]
 async fn a_cluster_stays_healthy_for_twelve_days() -> Result<()> {
     search::explain(&Launcher::new().await?, Case::OldAge).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_silent_interceptor_keeps_its_pods_for_as_long_as_its_rule_says() -> Result<()> {
+    search::explain(&Launcher::new().await?, Case::Silence).await
 }
 
 /// The process of each case starts here too.

@@ -36,7 +36,9 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
         if let Ok(outcome) = &outcome {
             seconds += outcome.seconds;
             match case {
-                Case::Story(_) | Case::OldAge | Case::Rollouts(_) => stories.add(&outcome.tally),
+                Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => {
+                    stories.add(&outcome.tally)
+                }
                 Case::Twins(_) => twins.add(&outcome.tally),
             }
             evicted.push((case.to_string(), outcome.evictions.clone()));
@@ -104,7 +106,7 @@ pub(crate) async fn explain(launcher: &Launcher, case: Case) -> Result<()> {
     let outcome = launcher.run(&case).await?;
     let passes = outcome.passes();
     match &case {
-        Case::Twins(_) | Case::OldAge | Case::Rollouts(_) => println!("{outcome}"),
+        Case::Twins(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => println!("{outcome}"),
         Case::Story(path) => {
             println!("{}\n{outcome}", Story::find(path)?);
             if !passes {

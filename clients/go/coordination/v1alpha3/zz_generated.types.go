@@ -231,7 +231,7 @@ type EvictionRequestList struct {
 }
 
 type EvictionRequestSpec struct {
-	// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes active. From 600 to 86400. Immutable.
+	// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes active, unless the interceptor's EvictionInterceptor says otherwise. From 600 to 86400. Immutable.
 	HeartbeatDeadlineSeconds *int32 `json:"heartbeatDeadlineSeconds,omitempty"`
 	// Who wants the pod evicted. A new request needs at least one requester, and may have 100. Removing the last requester cancels the request. Each requester manages its own entry, preferably with server-side apply.
 	// +listType=map

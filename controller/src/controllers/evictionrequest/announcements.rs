@@ -44,6 +44,7 @@ impl Announcer<'_> {
             Step::RecordBlocked(BlockedUpdate::Set(blocked)) if self.deserves_warning(blocked) => {
                 self.report_blocked(blocked.reason, &blocked.message);
             }
+            Step::RecordBlocked(BlockedUpdate::Copy(own)) => self.report_blocked(&own.reason, &own.message),
             _ => {}
         }
     }
@@ -63,7 +64,8 @@ impl Announcer<'_> {
 
     /// Logs and publishes that the eviction is blocked. Repeats are detected by `reason`, not by `note`, because the note changes
     /// with each new Job of an EvictionHook, and with each pod ahead of this one in a queue.
-    pub(super) fn report_blocked(&self, reason: Reason, note: &str) {
+    pub(super) fn report_blocked(&self, reason: impl AsRef<str>, note: &str) {
+        let reason = reason.as_ref();
         let content = EventContent::warning("EvictionBlocked", "Evict", note);
         self.log((active_interceptor(self.request), reason), &content);
         self.publish(reason, &content);

@@ -278,6 +278,7 @@ async fn explain_shows_the_reason_that_an_interceptor_has_chosen() -> Result<()>
     cluster
         .until(&request, |it| is_blocked_by(it, "NoShardTarget"))
         .await?;
+    cluster.event("shard", "EvictionBlocked").await?;
     let output = Plugin::new(&cluster)
         .await?
         .command("explain shard -n sdk-reason")

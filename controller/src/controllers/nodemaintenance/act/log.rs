@@ -50,8 +50,9 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
 /// pod with a do-not-evict annotation.
 pub(super) fn blockers(log: &ActionLog, maintenance: &NodeMaintenance, status: &NodeMaintenanceStatus) {
     for blocker in &status.blockers {
+        // An unknown reason is an interceptor's own.
         let is_reason_of_request =
-            Reason::parse(&blocker.reason).is_some_and(|reason| Reason::OF_REQUESTS.contains(&reason));
+            Reason::parse(&blocker.reason).is_none_or(|reason| Reason::OF_REQUESTS.contains(&reason));
         if is_reason_of_request && !blocker.request.is_empty() {
             continue;
         }
