@@ -41,7 +41,7 @@ reasons! {
         /// Several PDBs select the pod, which the eviction API does not support.
         /// Keep one of them.
         MultipleBudgets,
-        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs.
+        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs, or may not write the PDB's status for a hook.
         /// If it lasts, check kube-controller-manager, or the permissions of drydock-controller.
         BudgetNotObserved,
         /// The disruption controller cannot compute the PDB.

@@ -266,6 +266,10 @@ rules:
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [list, watch]
+# Takes a pod's disruption before its hook's call or Job, as an eviction would.
+- apiGroups: [policy]
+  resources: [poddisruptionbudgets/status]
+  verbs: [patch]
 # Whether the pods of a group can only be disrupted together.
 - apiGroups: [scheduling.k8s.io]
   resources: [podgroups]
@@ -622,7 +626,8 @@ rules:
   resourceNames: [drydock-history]
   verbs: [get]
 ---
-# Lets the controller take a surged pod out of its Services before the eviction.
+# Lets the controller take a surged pod out of its Services before the eviction. It also sets DisruptionTarget on a pod that it
+# deletes after its hook.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -1506,10 +1511,14 @@ spec:
   - expression: >-
       variables.metadata.all(side, side.all(field, field == 'managedFields' || variables.metadata[0][?field] == variables.metadata[1][?field])) &&
       variables.status.all(side, side.all(field, field == 'conditions' || variables.status[0][?field] == variables.status[1][?field])) &&
+      (
+        object.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget' || one.status != 'True') ==
+          oldObject.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget') ||
       object.status.?conditions.orValue([]).filter(one, one.type != 'Ready' || one.status != 'False') ==
         oldObject.status.?conditions.orValue([]).filter(one, one.type != 'Ready')
+      )
     reason: Forbidden
-    message: drydock-controller may only set a pod's condition Ready to False
+    message: drydock-controller may only set a pod's condition Ready to False, or DisruptionTarget to True
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

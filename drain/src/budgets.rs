@@ -172,6 +172,20 @@ pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
         })
 }
 
+/// Whether `status.disruptedPods` lists the pod with this name. Kubernetes then does not count the pod as healthy.
+#[must_use]
+pub fn lists(budget: &PodDisruptionBudget, pod: &str) -> bool {
+    let mut disrupted = budget.status.iter().flat_map(|status| &status.disrupted_pods);
+    disrupted.any(|pods| pods.contains_key(pod))
+}
+
+/// Whether the PDB [`lists`] the pod, and has enough healthy pods without it. The pod then needs no further disruption.
+#[must_use]
+pub fn holds_disruption(budget: &PodDisruptionBudget, pod: &str) -> bool {
+    let healthy = budget.status.as_ref().and_then(|status| status.current_healthy);
+    lists(budget, pod) && requires_at_most(budget, healthy.unwrap_or_default())
+}
+
 /// Why the eviction API would now reject the eviction of a pod that these PDBs select; `None` if the PDBs allow it.
 #[must_use]
 pub fn rejection(health: EvictionHealth, selecting: &[&PodDisruptionBudget]) -> Option<Reason> {

@@ -97,7 +97,11 @@ fn wait<'a>(
     let workload = workload.filter(|workload| match &workload.deployment {
         Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found, budgets, has_workers),
         None => {
-            has(STATEFUL_SET_INTERCEPTOR) && workload.stateful_set.is_some_and(|set| set.keeps_a_replica())
+            has(STATEFUL_SET_INTERCEPTOR)
+                && workload
+                    .stateful_set
+                    .as_ref()
+                    .is_some_and(surge::StatefulSet::keeps_a_replica)
         }
     });
     let namespace = facts
@@ -105,7 +109,7 @@ fn wait<'a>(
         .get(pod_fields::namespace(pod))
         .map(|one| &one.metadata);
     let deployment = workload.and_then(|workload| workload.deployment.as_ref());
-    let set = workload.and_then(|workload| workload.stateful_set);
+    let set = workload.and_then(|workload| workload.stateful_set.as_ref());
     let acting = interceptors
         .iter()
         .filter_map(|one| hooks::find(&facts.hooks, pod_fields::namespace(pod), &one.name))

@@ -62,6 +62,7 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
             ("list watch patch", "nodes", "", ""),
             ("list watch", "namespaces", "", ""),
             ("list watch", "poddisruptionbudgets.policy", "", ""),
+            ("patch", "poddisruptionbudgets.policy/status", "", ""),
             (
                 "list watch create patch delete coordinate",
                 "evictionrequests.coordination.k8s.io",

@@ -70,7 +70,7 @@ impl PodCondition {
 pub enum Disruptor {
     /// The scheduler, which preempts the pod.
     Scheduler,
-    /// The eviction API, just before it deletes the pod.
+    /// The eviction API, just before it deletes the pod, or Drydock in its place.
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>
     Eviction,
     /// Any other reason.
@@ -78,11 +78,14 @@ pub enum Disruptor {
     Other,
 }
 
+/// The reason of `DisruptionTarget` on a pod that Drydock deletes after its hand-over, since the eviction API cannot.
+pub const HAND_OVER_REASON: &str = "EvictionAfterHandOver";
+
 impl From<Option<String>> for Disruptor {
     fn from(reason: Option<String>) -> Self {
         match reason.as_deref() {
             Some(PREEMPTION_REASON) => Self::Scheduler,
-            Some("EvictionByEvictionAPI") => Self::Eviction,
+            Some("EvictionByEvictionAPI" | HAND_OVER_REASON) => Self::Eviction,
             _ => Self::Other,
         }
     }

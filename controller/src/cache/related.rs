@@ -30,8 +30,6 @@ use crate::runtime::store_index::{Indexed, Term};
 const ANY_LABELS: Term<'static> = Term::Class("unlabeled");
 /// The index key of a hook with `spec.group.last`, which selects the pods to evict last.
 const RANKING_HOOK: Term<'static> = Term::Class("ranks");
-/// The index key of a hook that makes an HTTP call or runs a Job, and has at least one occupied slot.
-const ACTING_HOOK: Term<'static> = Term::Class("hands over");
 /// The index key of a pod whose condition `PodScheduled` is False and has a message.
 const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
 /// The index key of the nodes that [`Stores::nodes_out_of_service`] returns.
@@ -146,9 +144,6 @@ impl Indexed for EvictionHook {
         }
         if EvictionRanking::includes(self) {
             add(RANKING_HOOK);
-        }
-        if hooks::calls_or_runs_job(&self.spec) && !slots(self).is_empty() {
-            add(ACTING_HOOK);
         }
     }
 }
@@ -287,7 +282,8 @@ impl Stores {
     }
 
     /// The PDB, corrected for predicting the eviction of one of its pods. If that pod is unready, but neither Pending nor
-    /// terminating, `status.currentHealthy` is capped at the result of `healthy_pods`.
+    /// terminating, `status.currentHealthy` is capped at the result of `healthy_pods`. If the pod is ready and already holds a
+    /// disruption, as during its hand-over, that disruption counts as allowed.
     ///
     /// A PDB's status lags, and still counts a pod that has just failed a probe. Without the correction, the PDB would seem to
     /// have enough healthy pods besides that pod, and so to allow the pod's eviction:
@@ -299,6 +295,14 @@ impl Stores {
         healthy_pods: impl FnOnce() -> i32,
     ) -> Arc<PodDisruptionBudget> {
         let mut budget = Arc::clone(budget);
+        if pod.is_ready()
+            && !pod.is_terminating()
+            && drydock_drain::budgets::holds_disruption(&budget, pod.name())
+            && let Some(status) = &mut Arc::make_mut(&mut budget).status
+        {
+            *status.disruptions_allowed.get_or_insert_default() += 1;
+            *status.current_healthy.get_or_insert_default() += 1;
+        }
         if pod.is_ready() || pod.is_pending() || pod.is_terminating() {
             return budget;
         }
@@ -373,12 +377,6 @@ impl Stores {
     #[must_use]
     pub fn ranking_hooks(&self, namespace: &str) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(namespace, &[RANKING_HOOK])
-    }
-
-    /// The hooks of a namespace that make an HTTP call or run a Job, and have at least one occupied slot.
-    #[must_use]
-    pub fn acting_hooks(&self, namespace: &str) -> Vec<Arc<EvictionHook>> {
-        self.hooks.find(namespace, &[ACTING_HOOK])
     }
 }
 

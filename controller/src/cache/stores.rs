@@ -150,7 +150,7 @@ watched_kinds! {
     namespaces: Namespace, host, Essential, trim_namespace;
     /// PDBs. They are optional, because the controller uses them to predict when an eviction may succeed, and the eviction API
     /// enforces them anyway.
-    budgets: PodDisruptionBudget, host, Optional, trim_budget;
+    budgets: PodDisruptionBudget, host, Optional, drop_bookkeeping;
 }
 
 async fn drydock<K>(informer: Informer<K>, clients: Clients, cancel: CancellationToken)
@@ -440,13 +440,6 @@ fn trim_hook(hook: &mut EvictionHook) {
 fn trim_namespace(namespace: &mut Namespace) {
     drop_bookkeeping(namespace);
     namespace.spec = None;
-}
-
-fn trim_budget(budget: &mut PodDisruptionBudget) {
-    drop_bookkeeping(budget);
-    if let Some(status) = &mut budget.status {
-        status.disrupted_pods = None;
-    }
 }
 
 #[cfg(test)]

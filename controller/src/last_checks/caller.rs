@@ -12,7 +12,9 @@
 //! - The request's spec has a deadline.
 //! - The request has no interceptor that prepares the pod for its eviction.
 //!
-//! A pod that a hook may have made unready is normally not left to its caller: see `is_out_of_service`.
+//! A pod that a hook may have made unready is normally not left to its caller: see `is_out_of_service`. Nor is a pod whose
+//! hand-over has [taken a disruption](super::pdb_entries), once the caller has confirmed any failure: the PDB would reject the
+//! caller's eviction.
 //!
 //! When Drydock decides whether another replica may be evicted, a pod that is left to its caller counts as leaving while the
 //! caller's attempts keep arriving. Once they stop, the pod is *abandoned*, and normally counts as staying. Other replicas may
@@ -28,6 +30,7 @@ use drydock_drain::surge::Detachment;
 use jiff::Timestamp;
 
 use super::hand_over::HandOver;
+use super::pdb_entries::has_entry;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
@@ -36,6 +39,7 @@ use crate::cache::stores::Stores;
 pub fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     deadlines::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
         && !is_out_of_service(stores, request, pod)
+        && (deadlines::awaits_caller(request) || !has_entry(stores, pod))
 }
 
 /// Whether the pod's next interceptor must wait for the caller's next attempt. An interceptor that only evicts the pod is

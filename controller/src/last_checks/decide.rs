@@ -1,21 +1,14 @@
 //! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed
 //! [`LastCheckFacts`].
 //!
-//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook, and a *slot* is a pod's entry in a hook's status. A
-//! *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
-//! webhook, and its *caller* is the program whose eviction it reviews. A *drainer* is a program that drains a node, such as
-//! `kubectl drain`.
+//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook. A *hand-over* is a hook's HTTP call or Job, which may
+//! take the pod out of service for good. The *bridge* is Drydock's eviction webhook, and its *caller* is the program whose
+//! eviction it reviews. A *drainer* is a program that drains a node, such as `kubectl drain`.
 //!
-//! Two of the checks close gaps in how Kubernetes enforces a PDB:
+//! One check closes a gap in how Kubernetes enforces a PDB. A rolling update [scales the old ReplicaSet down as soon as enough
+//! pods are available][update], and the ReplicaSet [deletes pods without the eviction API][delete]. So `rolling_update` waits a
+//! few seconds, to let the PDB's status show that deletion.
 //!
-//! - The eviction API [trusts the PDB's status][eviction], which [counts a pod as healthy while it is ready][healthy]. The status
-//!   cannot show that a hook is about to make a pod unready, so `pdb_reservation` reserves that disruption.
-//! - A rolling update [scales the old ReplicaSet down as soon as enough pods are available][update], and the ReplicaSet
-//!   [deletes pods without the eviction API][delete]. So `rolling_update` waits a few seconds, to let the PDB's status show
-//!   that deletion.
-//!
-//! [eviction]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/registry/core/pod/storage/eviction.go#L424-L465
-//! [healthy]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/controller/disruption/disruption.go#L914-L930
 //! [update]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/controller/deployment/rolling.go#L193-L235
 //! [delete]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/controller/replicaset/replica_set.go#L673
 
@@ -49,17 +42,6 @@ pub enum Evictor {
     HandOver,
 }
 
-impl Evictor {
-    /// Whether this evictor needs one of the PDB's allowed disruptions, which another pod's hand-over may have reserved.
-    pub(super) const fn takes_disruption(self) -> bool {
-        match self {
-            Self::Controller | Self::DaemonSet | Self::Bridge => true,
-            // Hooks already account for the PDB when they assign their slots.
-            Self::HandOver => false,
-        }
-    }
-}
-
 /// What is known about the pod. The struct implements `Default` only in tests, because a fact that was left at its default by
 /// mistake would allow the eviction.
 #[derive(Debug, Clone)]
@@ -68,8 +50,6 @@ impl Evictor {
 pub struct LastCheckFacts {
     /// The current time.
     pub now: Timestamp,
-    /// Whether the eviction is only a dry run.
-    pub is_dry_run: bool,
     /// Whether an informer cache may still contain objects from before drydock-apiserver's storage was restored from a backup.
     pub is_catching_up: bool,
     /// Whether the request's only requester is a NodeMaintenance that was completed or deleted, and has yet to withdraw.
@@ -81,8 +61,6 @@ pub struct LastCheckFacts {
     /// Whether the pod will be killed whatever Drydock does: its node is shutting down, or has a shutdown notice or a taint of
     /// `--notice-taints`.
     pub is_killed_anyway: bool,
-    /// Whether drydock-apiserver has been unavailable for so long that the cached slots of hooks cannot be trusted.
-    pub are_slots_stale: bool,
     /// If a hook's Job for this pod has not started: until when the eviction waits for that Job to be deleted.
     pub unstarted_job_until: Option<Timestamp>,
     /// A `wait` hook that had completed for the pod but applies again, as when an idle worker takes a new task.
@@ -101,27 +79,23 @@ pub struct LastCheckFacts {
     /// Whether the pod's PDB has only just begun to allow a disruption, and selects pods of several revisions. A rolling update
     /// may then be about to use that disruption.
     pub races_update: bool,
-    /// The pod's PDB, if the eviction needs one of its disruptions, and a hand-over in the namespace may have reserved it.
-    pub budget: Option<SharedBudget>,
 }
 
 impl LastCheckFacts {
     /// The facts to check once the bridge has stopped waiting for the pod's own interceptors.
     ///
     /// The bridge stops waiting when no interceptor is left and `decide` finds no blocker in the original facts. It can also stop
-    /// earlier, as at a deadline, in an outage of drydock-apiserver, or for a caller that does not retry. Two things can still
-    /// delay the eviction: the deletion of an unstarted Job, and another pod's hand-over that needs the PDB's disruption.
+    /// earlier, as at a deadline, in an outage of drydock-apiserver, or for a caller that does not retry. Only the deletion
+    /// of an unstarted Job can still delay the eviction.
     #[must_use]
     pub fn ignoring_interceptors(self, unstarted_job_until: Option<Timestamp>) -> Self {
         Self {
             now: self.now,
-            is_dry_run: self.is_dry_run,
             is_catching_up: false,
             is_maintenance_over: self.is_maintenance_over,
             is_out_of_time: true,
             ignores_budgets: self.ignores_budgets,
             is_killed_anyway: self.is_killed_anyway,
-            are_slots_stale: self.are_slots_stale,
             unstarted_job_until,
             resumed_wait: self.resumed_wait,
             new_do_not_evict: self.new_do_not_evict,
@@ -129,7 +103,6 @@ impl LastCheckFacts {
             unconfirmed_failure: self.unconfirmed_failure,
             leaves_last: None,
             races_update: self.races_update,
-            budget: self.budget,
         }
     }
 }
@@ -143,25 +116,6 @@ pub struct ResumedWait {
     pub state: String,
     /// Whether the hook has failed.
     pub has_failed: bool,
-}
-
-/// A PDB and the pods that it selects, except the pod that is being checked.
-#[derive(Debug, Clone)]
-pub struct SharedBudget {
-    pub(super) name: String,
-    pub(super) desired_healthy: usize,
-    /// How many of the PDB's other pods are healthy and not in `reserving_pods`.
-    pub(super) healthy: usize,
-    /// The pods that have reserved a disruption through a slot of an `http` or `job` hook.
-    pub(super) reserving_pods: Vec<ReservingPod>,
-}
-
-#[derive(Debug, Clone)]
-pub(super) struct ReservingPod {
-    pub(super) name: String,
-    pub(super) is_healthy: bool,
-    /// Whether this pod's eviction is making progress, and so is worth waiting for.
-    pub(super) is_progressing: bool,
 }
 
 /// Why a pod must keep running for now. Displays as whole sentences.
@@ -187,20 +141,8 @@ pub enum EvictionBlocker {
     UnconfirmedFailure(String),
     /// The eviction may take the pod's workload down, and another pod on the node is still waiting to be evicted.
     LeavesLast(LeavesLast),
-    /// Another pod's hand-over has reserved the disruption that the PDB allows.
-    PdbReserved(ReservedDisruption),
     /// A rolling update may be about to delete another pod of the same PDB.
     RollingUpdate,
-}
-
-/// A hand-over's reservation of a PDB's allowed disruption. Displays as a clause.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the disruption that PodDisruptionBudget {budget} allows is taken by pod {pod}, whose hook has started"
-)]
-pub struct ReservedDisruption {
-    budget: String,
-    pod: String,
 }
 
 impl EvictionBlocker {
@@ -218,7 +160,6 @@ impl EvictionBlocker {
     pub const fn reason(&self) -> Option<Reason> {
         match self {
             Self::ResumedWait(ResumedWait { has_failed: true, .. }) => Some(Reason::HookFailed),
-            Self::PdbReserved(_) => Some(Reason::Budget),
             _ => None,
         }
     }
@@ -255,7 +196,6 @@ impl fmt::Display for EvictionBlocker {
                 write!(f, "The eviction's wait for {interceptor} has timed out.")
             }
             Self::LeavesLast(stay) => stay.fmt(f),
-            Self::PdbReserved(reservation) => write!(f, "The eviction must wait: {reservation}."),
             Self::RollingUpdate => f.write_str(
                 "Waiting a few seconds, since a rolling update may need the disruption that the PDB allows.",
             ),
@@ -288,7 +228,6 @@ pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBl
         .or_else(|| changed_since_interceptors(facts))
         .or_else(|| unconfirmed_failure(evictor, facts))
         .or_else(|| leaves_last(evictor, facts))
-        .or_else(|| pdb_reservation(evictor, facts))
         .or_else(|| rolling_update(evictor, facts));
     let Some(cause) = cause else { return Ok(()) };
     // Do not poll fast for an ended maintenance: its withdrawal from the request triggers a reconcile anyway, and thousands of
@@ -366,27 +305,6 @@ fn leaves_last(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlock
         .clone()
         .filter(|_| !is_exempt)
         .map(EvictionBlocker::LeavesLast)
-}
-
-fn pdb_reservation(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
-    let budget = facts.budget.as_ref().filter(|_| evictor.takes_disruption())?;
-    let blocks = |reserver: &&ReservingPod| match evictor {
-        // The pod will be killed anyway, so waiting would only cost it its grace period.
-        _ if facts.is_killed_anyway => false,
-        // Ignore stale slots, which would block other programs for the whole outage of drydock-apiserver. `ignores_budgets` does
-        // not count here, because another program's eviction cannot bypass a PDB.
-        Evictor::Bridge => !facts.are_slots_stale,
-        // A request that bypasses PDBs does not wait. Any other waits only for a reserving pod whose eviction is progressing.
-        // Waiting for a stalled pod could deadlock: that pod's interceptor may be waiting for this eviction.
-        _ => !facts.ignores_budgets && reserver.is_progressing,
-    };
-    let (blocking, free): (Vec<_>, Vec<_>) = budget.reserving_pods.iter().partition(blocks);
-    let staying = budget.healthy + free.iter().filter(|reserver| reserver.is_healthy).count();
-    let reserver = blocking.first().filter(|_| staying < budget.desired_healthy)?;
-    Some(EvictionBlocker::PdbReserved(ReservedDisruption {
-        budget: budget.name.clone(),
-        pod: reserver.name.clone(),
-    }))
 }
 
 fn rolling_update(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {

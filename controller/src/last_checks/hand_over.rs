@@ -277,7 +277,8 @@ fn notice_start(request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
 }
 
 /// When the node agent began to drain the pod's node for a shutdown.
-fn shutdown_start(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
+#[must_use]
+pub fn shutdown_start(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
     let node = stores.node_of(pod)?;
     let record = node_state::record(&node)?;
     let mut maintenances = record

@@ -4,15 +4,11 @@
 //! The earlier interceptors of the pod's EvictionRequest (its *request*) are done, but the conditions under which they completed
 //! may no longer hold. Every [`Evictor`] runs these checks just before it takes a pod out of service.
 //!
-//! ```text
-//! observe the pod ──▶ lock ──▶ count the healthy pods of its PDB ──▶ decide ──▶ record the eviction ──▶ unlock
-//! ```
-//!
 //! | module | finds out |
 //! | --- | --- |
 //! | `rechecks` | whether the pod has taken on new work, or has lost its replacement |
-//! | `pdb_reservations` | whether another pod's hand-over needs the disruption that their PDB allows |
-//! | `rolling_updates` | whether a rolling update is about to take that disruption |
+//! | [`pdb_entries`] | whether the pod's hand-over has already taken a disruption of its PDB |
+//! | `rolling_updates` | whether a rolling update is about to take the disruption that the PDB allows |
 //! | `leaves_last` | whether a last replica waits for other pods on its node; uses `pins`, `worth_waiting` and `maintenances` |
 //! | [`last_replica`] | whether another pod of the same workload can stand in for the pod |
 //! | [`hand_over`] | what hooks have done to a pod, and how much time they still need |
@@ -20,9 +16,8 @@
 //! | [`called_off`] | whether the drain that requested the pod's eviction was called off |
 //!
 //! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
-//! webhook. To *admit* a pod is to let it pass these checks.
+//! webhook.
 
-mod admitted;
 pub mod called_off;
 pub mod caller;
 mod decide;
@@ -30,7 +25,7 @@ pub mod hand_over;
 pub mod last_replica;
 mod leaves_last;
 mod maintenances;
-mod pdb_reservations;
+pub mod pdb_entries;
 mod pins;
 mod rechecks;
 mod resumed;
@@ -46,17 +41,11 @@ use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::node_drain::deadlines;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use self::admitted::AdmittedEvictions;
-pub use self::admitted::InFlightEviction;
-pub use self::decide::{
-    EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, ReservedDisruption, ResumedWait, SharedBudget,
-    decide,
-};
+pub use self::decide::{EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, ResumedWait, decide};
 use self::hand_over::{halfway_to_kill, unstarted_job_until};
 pub use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
 use self::maintenances::is_for_ended_maintenance;
 pub use self::maintenances::{NodeDrainPlans, prolongs_outage};
-pub use self::pdb_reservations::may_have_pdb_reservation;
 use self::pins::NodePins;
 pub use self::resumed::Rechecks;
 use self::rolling_updates::RollingUpdates;
@@ -69,12 +58,8 @@ use crate::runtime::informer::Store;
 pub struct EvictorFacts<'a> {
     /// The pod's request, if the pod has passed the interceptors that come before this evictor.
     pub request: Option<&'a EvictionRequest>,
-    /// Whether the eviction is only a dry run.
-    pub is_dry_run: bool,
     /// Whether the node has a shutdown notice that the request may not show yet.
     pub is_under_notice: bool,
-    /// Whether drydock-apiserver has been unavailable for so long that the cached status of hooks cannot be trusted.
-    pub are_slots_stale: bool,
     /// Why other pods on the node must be evicted before this pod, if they must.
     pub leaves_last: Option<LeavesLast>,
 }
@@ -84,7 +69,6 @@ pub struct EvictorFacts<'a> {
 pub struct LastChecks {
     /// The `wait` hooks that apply again after they had completed, and other changes since a pod passed its interceptors.
     pub rechecks: Rechecks,
-    admitted: AdmittedEvictions,
     pins: NodePins,
     updates: RollingUpdates,
     /// A weak reference avoids a cycle: the lookup refers to the interceptors, which refer to these checks.
@@ -99,7 +83,7 @@ impl LastChecks {
         self.lookup.get_or_init(|| Arc::downgrade(lookup));
     }
 
-    /// [Observes](Self::observe) the pod and [admits](Self::admit) it.
+    /// [Observes](Self::observe) the pod and decides whether it may be taken out of service now.
     ///
     /// # Errors
     ///
@@ -113,18 +97,14 @@ impl LastChecks {
     ) -> Result<(), EvictionBlocked> {
         let evictor_facts = EvictorFacts {
             request: Some(request),
-            is_dry_run: false,
             is_under_notice: false,
-            // The cached status of hooks is current enough here: the controller evicts pods and starts hooks only after a
-            // successful write to drydock-apiserver.
-            are_slots_stale: false,
             leaves_last: self.requested_leaves_last(context, request, pod).await,
         };
         let facts = self.observe(context, pod, evictor_facts).await;
-        self.admit(context, evictor, pod, facts)
+        decide(evictor, &facts)
     }
 
-    /// Gathers the facts about a pod, except the reservations of its PDB, which [`Self::admit`] adds.
+    /// Gathers the facts about a pod.
     ///
     /// This makes an API call only for a pod that has passed a `wait` hook, to evaluate the hook's expressions again. While that
     /// hook blocks the pod, a successful evaluation is reused until the pod or the hook changes.
@@ -137,7 +117,6 @@ impl LastChecks {
         let (stores, now, request) = (&context.stores, context.clock.now(), evictor_facts.request);
         let mut facts = LastCheckFacts {
             now,
-            is_dry_run: evictor_facts.is_dry_run,
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
             is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
@@ -147,7 +126,6 @@ impl LastChecks {
                 .is_some_and(|at| at <= now),
             is_killed_anyway: evictor_facts.is_under_notice
                 || request.is_some_and(|one| halfway_to_kill(stores, one, pod).is_some()),
-            are_slots_stale: evictor_facts.are_slots_stale,
             unstarted_job_until: request.and_then(|one| unstarted_job_until(stores, one, pod, now)),
             leaves_last: evictor_facts.leaves_last,
             races_update: self.updates.compete_with(stores, pod, now),
@@ -156,8 +134,6 @@ impl LastChecks {
             new_do_not_evict: None,
             unreplaced_until: None,
             unconfirmed_failure: None,
-            // `admit` counts the PDB's pods while it holds its lock.
-            budget: None,
         };
         if let Some(request) = request.filter(|_| !facts.is_out_of_time) {
             self.rechecks.observe(context, request, pod, &mut facts).await;
@@ -167,42 +143,5 @@ impl LastChecks {
                 .note_delay_by_hook(request, facts.resumed_wait.is_some());
         }
         facts
-    }
-
-    /// Decides whether the pod may be taken out of service now.
-    ///
-    /// If a hand-over may compete for the pod's PDB, an admitted eviction is recorded, so that the next checks count the pod as
-    /// gone. A lock covers the decision and that record, so that concurrent checks in one replica of the controller cannot count
-    /// on the same allowed disruption.
-    ///
-    /// # Errors
-    ///
-    /// Why the pod must keep running for now.
-    pub fn admit(
-        &self,
-        context: &Context,
-        evictor: Evictor,
-        pod: &Pod,
-        mut facts: LastCheckFacts,
-    ) -> Result<(), EvictionBlocked> {
-        let (stores, now) = (&context.stores, context.clock.now());
-        let mut admitted = self.admitted.recent(now);
-        if evictor.takes_disruption() {
-            facts.budget = pdb_reservations::shared_budget(stores, pod, &admitted, now);
-        }
-        decide(evictor, &facts)?;
-        // Record the eviction even if it was exempt from the PDB's reservations, since it uses a disruption that other pods then
-        // cannot have.
-        if facts.budget.is_some() && !facts.is_dry_run {
-            let at = admitted.entry(pod.uid().to_owned()).or_insert(now);
-            *at = now.max(*at);
-        }
-        Ok(())
-    }
-
-    /// If [`Self::admit`] has recorded the pod's eviction, keeps counting the pod as gone while the returned guard lives. Hold
-    /// the guard during the eviction's API call.
-    pub fn in_flight<'a>(&'a self, context: &'a Context, pod: &'a Pod) -> InFlightEviction<'a> {
-        self.admitted.in_flight(pod.uid(), &*context.clock)
     }
 }

@@ -76,44 +76,6 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_hand_over_keeps_its_disruption_past_a_deadline_until_pdbs_are_ignored() {
-    for (requester, stays) in [
-        (json!({"deadline": at(NOW)}), true),
-        (json!({"ignoreBudgetsAfter": at(NOW + 1)}), true),
-        (json!({"ignoreBudgetsAfter": at(NOW)}), false),
-    ] {
-        let cause = Scene::behind(Obstacle::PdbReservation).cause(&requester).await;
-        assert_eq!(
-            matches!(cause, Some(EvictionBlocker::PdbReserved(_))),
-            stays,
-            "{requester}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn only_a_healthy_member_makes_room_beside_a_hand_over() {
-    for (mut third, stays) in [
-        (json!({}), false),
-        (json!({"status": {"conditions": []}}), true),
-        (json!({"metadata": {"deletionTimestamp": at(NOW)}}), true),
-    ] {
-        let scene = Scene::behind(Obstacle::PdbReservation);
-        merge(
-            &mut third,
-            &json!({"metadata": {"name": "third", "uid": "uid-3"}}),
-        );
-        scene.stores.pods.put(ready_pod(&third));
-        let cause = scene.cause(&json!({})).await;
-        assert_eq!(
-            matches!(cause, Some(EvictionBlocker::PdbReserved(_))),
-            stays,
-            "{third}"
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_wait_that_has_begun_again_holds_until_the_escalation_is_due() {
     for (until, step) in [
         ("false", "deadline"),

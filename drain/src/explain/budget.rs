@@ -310,7 +310,8 @@ fn advice_to_lower_pdb(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, 
 }
 
 /// The advice to wait if the PDB's `disruptedPods` lists a pod that still runs. The eviction API writes that entry before it
-/// deletes the pod, so an interrupted eviction leaves the entry behind. See `checkAndDecrement` in
+/// deletes the pod, so an interrupted eviction leaves the entry behind. A hook's call or Job has such an entry too. See
+/// `checkAndDecrement` in
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
 pub(super) fn interrupted_eviction(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
     let disrupted = budget.status.as_ref()?.disrupted_pods.as_ref()?;
@@ -321,9 +322,9 @@ pub(super) fn interrupted_eviction(facts: &Facts<'_>, budget: &PodDisruptionBudg
             && disrupted.contains_key(pod_fields::name(one))
     })?;
     Some(vec![text_only(format!(
-        "Wait: an earlier eviction of {} was interrupted, so the PDB lists that pod in disruptedPods and does not count \
-         it as healthy. Kubernetes clears this within 2 minutes.",
-        pod_fields::name(pod)
+        "Wait: the PDB lists {name} in disruptedPods, and so does not count it as healthy. Either a hook is preparing that \
+         pod's eviction, or an earlier eviction of {name} was interrupted, which Kubernetes clears within 2 minutes.",
+        name = pod_fields::name(pod)
     ))])
 }
 

@@ -71,7 +71,10 @@ impl SurgeOutcome {
             Self::Paced(None) | Self::TimesOut(_, None) => workload.is_some_and(|workload| {
                 let deployment = workload.deployment.as_ref();
                 deployment.is_some_and(|one| SurgeMethod::Paced.keeps_a_replica(one))
-                    || workload.stateful_set.is_some_and(|set| set.keeps_a_replica())
+                    || workload
+                        .stateful_set
+                        .as_ref()
+                        .is_some_and(crate::surge::StatefulSet::keeps_a_replica)
             }),
             Self::Surged(_) | Self::Raised | Self::Paced(_) | Self::Aborted(_) | Self::TimesOut(..) => true,
         }
@@ -336,7 +339,11 @@ impl SurgeContext<'_, '_> {
 
     /// The interceptor lets a batch of pods go once all replicas are available, whether or not their replacements will find room.
     fn of_stateful_set(&self, pod: &Pod) -> SurgeOutcome {
-        let set = self.facts.workloads.of(pod).and_then(|one| one.stateful_set);
+        let set = self
+            .facts
+            .workloads
+            .of(pod)
+            .and_then(|one| one.stateful_set.clone());
         let (set, replicas) = (set.unwrap_or_default(), &self.replicas);
         let batch = |position: usize| position / set.max_unavailable.max(1);
         if set.is_on_delete {

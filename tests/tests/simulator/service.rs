@@ -54,8 +54,6 @@ pub(crate) struct Service {
     pub(crate) killed: BTreeSet<u64>,
     /// The UIDs of the pods whose last review was allowed to fail open.
     pub(crate) failed_open: BTreeSet<String>,
-    /// By the UID of a pod, the replica that last let its eviction pass.
-    pub(crate) passed_by: BTreeMap<String, u64>,
     breakage: Option<Breakage>,
     /// The pod that alone cannot read the Lease, and when it may conclude that nobody leads.
     blind: Option<(String, Range<Instant>)>,
@@ -94,11 +92,6 @@ impl Service {
     /// Records the end of a review. Returns whether it was one that the replica could no longer reject.
     pub(crate) fn reviewed(&mut self, pod: &str, replica: Option<u64>, is_rejected: bool) -> bool {
         let now = Instant::now();
-        self.passed_by.extend(
-            replica
-                .filter(|_| !is_rejected)
-                .map(|replica| (pod.to_owned(), replica)),
-        );
         let mut may_open = replica.map_or(!self.killed.is_empty(), |replica| self.killed.contains(&replica));
         may_open |= replica
             .zip(self.blind.as_ref())

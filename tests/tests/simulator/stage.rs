@@ -166,15 +166,6 @@ impl Stage {
             .contains(pod)
     }
 
-    /// The replica that let the eviction of the pod with this UID pass.
-    pub(crate) fn passed_by(&self, pod: &str) -> Option<u64> {
-        lock(&self.network.front.settings)
-            .service
-            .passed_by
-            .get(pod)
-            .copied()
-    }
-
     /// The history that the plugin would read.
     pub(crate) async fn history(&self) -> Result<History> {
         let mut stored = self

@@ -13,10 +13,10 @@ use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
 use drydock_connect::objects::Api;
-use drydock_drain::budgets::selects;
-use k8s_openapi::api::policy::v1::{Eviction, PodDisruptionBudget};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
-use kube::api::{DeleteParams, ListParams};
+use drydock_drain::budgets::{lists, requires_at_most};
+use k8s_openapi::api::policy::v1::Eviction;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions, Time};
+use kube::api::{DeleteParams, Patch, PatchParams};
 use serde_json::{Map, json};
 
 use super::announcements::Announcer;
@@ -28,9 +28,11 @@ use super::status;
 use super::unready_deletions::UnreadyPodDeletions;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
+use crate::cache::pod_condition::HAND_OVER_REASON;
 use crate::cache::request::trim;
 use crate::controllers::evictionrequest::metrics::RequestMetrics;
 use crate::last_checks::hand_over::HandOver;
+use crate::last_checks::pdb_entries::{count_others, is_listed, read_budgets};
 use crate::runtime::api::{
     self, Error, StatusPatch, call, find, merge_patch, merge_patch_status, status_patch,
 };
@@ -184,8 +186,8 @@ impl RequestWriter {
 
     /// Evicts the pod, and publishes an acceptance or a refusal as an Event.
     ///
-    /// Once the request's `ignoreBudgetsAfter` has passed, deletes the pod instead, bypassing its PDBs. An unready pod whose hook
-    /// has begun may be deleted too, if its PDB rejects the eviction.
+    /// Once the request's `ignoreBudgetsAfter` has passed, deletes the pod instead, bypassing its PDBs. A pod whose hook has begun
+    /// may be deleted too, if its PDB rejects the eviction only because of that hook.
     pub async fn evict(
         &self,
         request: &EvictionRequest,
@@ -227,10 +229,11 @@ impl RequestWriter {
             return EvictionOutcome::PodGone;
         }
         let refusal = Refusal::from_error(&error, budgets);
+        let stores = &self.context.stores;
         if Reason::is_by_budget(refusal.reason.as_str())
-            && HandOver::of(&self.context.stores, pod).may_keep_unready()
+            && (HandOver::of(stores, pod).has_begun() || is_listed(stores, pod))
         {
-            match Box::pin(self.delete_unready_pod(request, pod)).await {
+            match Box::pin(self.delete_after_hand_over(request, pod)).await {
                 Ok(true) => return EvictionOutcome::Accepted,
                 Ok(false) => {}
                 Err(error) => return self.report_refusal(request, pod, Refusal::from_error(&error, budgets)),
@@ -257,28 +260,35 @@ impl RequestWriter {
         current.is_ok_and(|current| current.uid() == pod.uid() && current.is_terminal())
     }
 
-    /// Deletes a pod that its hook may have made unready, if [`UnreadyPodDeletions::admit`] allows the deletion. Returns whether
-    /// the pod was deleted.
+    /// Deletes a pod that already holds a disruption of its PDB. Also deletes a pod that its hook may have made unready, if
+    /// [`UnreadyPodDeletions::admit`] allows that. Returns whether the pod was deleted.
     ///
     /// Admission webhooks and policies have already accepted the pod's eviction, because kube-apiserver checks the PDB last:
     /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
-    async fn delete_unready_pod(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
-        let api: Api<PodDisruptionBudget> =
-            Api::namespaced(self.context.clients.host.clone(), pod.namespace());
-        let mut budgets = call(api.list(&ListParams::default())).await?.items;
-        budgets.retain(|budget| selects(budget, pod.namespace(), pod.labels()));
-        if !matches!(budgets.as_slice(), [budget] if self.unready_deletions.admit(&self.context.stores, budget, pod))
-        {
+    async fn delete_after_hand_over(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
+        let (stores, budgets) = (&self.context.stores, read_budgets(&self.context, pod).await?);
+        let [budget] = budgets.as_slice() else {
             return Ok(false);
-        }
+        };
+        let holds_disruption = lists(budget, pod.name())
+            && requires_at_most(budget, count_others(&self.context, budget, pod).await?);
+        let cause = if holds_disruption {
+            "only because it already counts the pod as disrupted, as it does during a hook's call or Job"
+        } else if HandOver::of(stores, pod).may_keep_unready()
+            && self.unready_deletions.admit(stores, budget, pod)
+        {
+            "but would have allowed it before the pod's hook made the pod unready"
+        } else {
+            return Ok(false);
+        };
+        self.set_disruption_target(pod).await;
         self.delete_pod(pod, request.spec.grace_period_seconds()).await?;
         self.context
             .metrics
             .of::<RequestMetrics>()
             .count_eviction("accepted");
         let note = format!(
-            "Deleted pod {} for eviction request {}. Its PDB rejected the eviction, but would have \
-             allowed it before the pod's hook made the pod unready.",
+            "Deleted pod {} for eviction request {}. Its PDB rejected the eviction, {cause}.",
             pod.name(),
             name(request)
         );
@@ -287,11 +297,29 @@ impl RequestWriter {
         Ok(true)
     }
 
-    /// Posts a dry run of the eviction, and returns why it failed. Returns `None` also if the pod is gone: the real eviction
-    /// handles that case.
+    /// Sets the condition that the eviction API would set, which a Job's `podFailurePolicy` reads. The permission is optional,
+    /// so a failure does not stop the deletion.
+    async fn set_disruption_target(&self, pod: &Pod) {
+        let patch = Patch::Strategic(json!({
+            "metadata": {"uid": pod.uid()},
+            "status": {"conditions": [{
+                "type": "DisruptionTarget", "status": "True", "reason": HAND_OVER_REASON,
+                "message": "Drydock evicts the pod after its hook.", "lastTransitionTime": Time(self.context.clock.now()),
+            }]},
+        }));
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
+        if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
+            tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot set the condition DisruptionTarget");
+        }
+    }
+
+    /// Posts a dry run of the eviction, and returns why it failed. Returns `None` also if the pod is gone, or is refused by a PDB
+    /// of which it holds a disruption: the real eviction handles those cases.
     pub async fn dry_run_eviction(&self, pod: &Pod, budgets: KnownBudgets<'_>) -> Option<Refusal> {
         let error = self.post_eviction(pod, None, true).await.err()?;
-        (!self.is_pod_gone(pod, &error).await).then(|| Refusal::from_error(&error, budgets))
+        let refusal = Refusal::from_error(&error, budgets);
+        let is_by_own_entry = refusal.reason == Reason::Budget && is_listed(&self.context.stores, pod);
+        (!is_by_own_entry && !self.is_pod_gone(pod, &error).await).then_some(refusal)
     }
 
     /// Counts the rejected eviction in the metrics, and publishes a Warning Event.

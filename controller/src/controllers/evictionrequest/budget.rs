@@ -18,8 +18,9 @@ pub struct Budget {
     pub is_observed: bool,
     /// Why the disruption controller cannot compute the PDB's status.
     pub sync_failure: Option<String>,
-    /// Whether the eviction API skips this PDB for the pod, assuming that no other PDB selects the pod: the pod is pending,
-    /// finished or terminating, or it is unready and the PDB allows evicting unready pods.
+    /// Whether the pod needs no further disruption of this PDB, assuming that no other PDB selects the pod. The pod already holds
+    /// one, or the eviction API skips the PDB: the pod is pending, finished or terminating, or it is unready and the PDB allows
+    /// evicting unready pods.
     /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L172-L254>
     pub exempts_pod: bool,
 }

@@ -146,6 +146,22 @@ pub(super) fn on_budget_change(
         {
             queue_blocked(queue, stores, change, |pod| !pod.is_ready());
         }
+        // A pod that holds a disruption needs no allowed one either.
+        let namespace = key_of(&**latest).0;
+        let listed = latest
+            .status
+            .iter()
+            .flat_map(|status| &status.disrupted_pods)
+            .flatten();
+        for (name, _) in listed.filter(|(name, _)| drydock_drain::budgets::holds_disruption(latest, name)) {
+            let pod = stores
+                .pods
+                .get(&namespace, name)
+                .filter(|pod| !pod.is_terminating());
+            if let Some(request) = pod.and_then(|pod| stores.open_request_of(&pod)) {
+                queue.add(key_of(&*request));
+            }
+        }
         let allowed = budget_of(latest, &Pod::default()).allowed_disruptions();
         for request in broker.changed(&key_of(&**latest), allowed) {
             queue.add(request);

@@ -294,7 +294,6 @@ impl Controller {
         if let Err(eviction_blocked) = checked.await {
             return self.postpone(key, request, pod, step, eviction_blocked).await;
         }
-        let _in_flight = self.last_checks.in_flight(&self.context, pod);
         if let Step::Evict { budget: Some(name) } = step
             && !self.unready_setter.has_set_unready(key)
         {

@@ -329,7 +329,7 @@ pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
             PdbVerdict::NotComputable(cause) => Some(cause),
             _ => None,
         },
-        exempts_pod: exempts(budget, health),
+        exempts_pod: exempts(budget, health) || drydock_drain::budgets::holds_disruption(budget, pod.name()),
     }
 }
 

@@ -70,8 +70,7 @@ impl Bridge {
         stay
     }
 
-    /// Gathers the facts for the last checks, except the reservations of the pod's PDB, which `LastChecks::admit` adds. If
-    /// reading the pod times out, records a failed read in `reads`.
+    /// Gathers the facts for the last checks. If reading the pod times out, records a failed read in `reads`.
     pub(super) async fn last_check_facts(
         &self,
         eviction: &ReviewedEviction<'_>,
@@ -83,9 +82,7 @@ impl Bridge {
         let observe = |request| {
             let evictor_facts = EvictorFacts {
                 request,
-                is_dry_run: eviction.review.is_dry_run,
                 is_under_notice: drain.is_some_and(|drain| drain.deadlines.notice.is_some()),
-                are_slots_stale: self.server.outage().is_some_and(|outage| outage.is_too_long()),
                 leaves_last: leaves_last.clone(),
             };
             Box::pin(

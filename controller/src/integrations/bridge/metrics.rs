@@ -11,10 +11,9 @@ use prometheus_client::registry::Registry;
 use crate::runtime::metrics::{Label, MetricSet, durations, expose, registered};
 
 /// Every outcome of a review.
-const OUTCOMES: [&str; 18] = [
+const OUTCOMES: [&str; 17] = [
     "absent",
     "agent_needed",
-    "claimed",
     "deadline",
     "done",
     "dry_run",

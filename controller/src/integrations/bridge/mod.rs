@@ -2,7 +2,7 @@
 //! interceptors of a pod act before it is evicted. Start at [`Bridge::answer`]. The usual paths of an eviction are:
 //!
 //! ```text
-//! drainer ──eviction──▶ kube-apiserver ──review──▶ observe ──▶ decide ──▶ passes, unless a hook has reserved its PDB
+//! drainer ──eviction──▶ kube-apiserver ──review──▶ observe ──▶ decide ──▶ passes
 //!    ▲                                                           │
 //!    └───────────────────────── 429 ◀─── write the request ◀─────┘ waits, unless drydock-apiserver is down for long
 //! ```
@@ -87,7 +87,8 @@ use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::ExpiringRequester;
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{HandOver, has_unstarted_job};
-use crate::last_checks::{self, EvictionBlocked, EvictionBlocker, Evictor, LastChecks};
+use crate::last_checks::pdb_entries::has_entry;
+use crate::last_checks::{self, EvictionBlocked, Evictor, LastChecks};
 use crate::runtime::api::Clients;
 use crate::runtime::lease_fence::LeaseFence;
 
@@ -296,10 +297,9 @@ impl Bridge {
             && self
                 .last_checks
                 .may_leave_last(&self.context, pod, eviction.request, self);
-        let may_be_reserved = last_checks::may_have_pdb_reservation(&self.context.stores, pod);
         let may_wait =
             may_leave_last || !matches!(verdict, InterceptorVerdict::Pass(pass) if pass != PassReason::Done);
-        let depends_on_drain = may_wait || pod.is_daemon_set_pod() || may_be_reserved;
+        let depends_on_drain = may_wait || pod.is_daemon_set_pod();
         let node = if depends_on_drain {
             self.node(pod, &mut reads).await
         } else {
@@ -339,7 +339,7 @@ impl Bridge {
             now: self.context.clock.now(),
         });
         match decision {
-            Decision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain.as_ref(), pass, facts)),
+            Decision::Pass(pass) => Ok(self.admit(eviction, drain.as_ref(), pass, facts)),
             Decision::Reject(outcome, cause) => {
                 Ok((outcome, retry_later(&format!("pod {} {cause}", name_of(pod)))))
             }
@@ -354,9 +354,9 @@ impl Bridge {
         }
     }
 
-    /// Admits the eviction, which kube-apiserver then checks against the PDB. The eviction may still have to wait if another
-    /// pod's hook has reserved the PDB's disruption, or if an unstarted Job of this pod's hook has yet to be deleted.
-    fn admit_unless_reserved(
+    /// Admits the eviction, which kube-apiserver then checks against the PDB. The eviction may still have to wait if an
+    /// unstarted Job of this pod's hook has yet to be deleted.
+    fn admit(
         &self,
         eviction: &ReviewedEviction<'_>,
         drain: Option<&BridgedDrain>,
@@ -368,11 +368,15 @@ impl Bridge {
         let unstarted_job_until = overdue.and_then(|drain| self.awaited_job_deletion(eviction, drain));
         // Mark the request as overdue if the controller has to act at the deadline, which is so in two cases. First, if a hook's
         // Job has not started, the controller must skip that hook so that the Job is deleted. Second, if a hook has made the pod
-        // unready, a PDB can reject the caller's eviction for ever, and only the controller can get past that PDB.
+        // unready or has taken its disruption, a PDB can reject the caller's eviction for ever, and only the controller can get
+        // past that PDB.
+        let (stores, holds_entry) = (&self.context.stores, has_entry(&self.context.stores, pod));
         let is_overdue = unstarted_job_until.is_some()
-            || (overdue.is_some() && HandOver::of(&self.context.stores, pod).has_ended_readiness());
+            || (overdue.is_some() && (holds_entry || HandOver::of(stores, pod).has_ended_readiness()));
         let attempt = if is_overdue {
             AttemptOutcome::Overdue
+        } else if holds_entry {
+            AttemptOutcome::LeftToController
         } else {
             AttemptOutcome::Passed
         };
@@ -384,16 +388,11 @@ impl Bridge {
             self.writer.start(eviction, new_attempt, false);
         }
         let facts = facts.ignoring_interceptors(unstarted_job_until);
-        if let Err(EvictionBlocked { cause, .. }) =
-            self.last_checks.admit(&self.context, Evictor::Bridge, pod, facts)
-        {
-            let (outcome, clause) = match cause {
-                EvictionBlocker::PdbReserved(reservation) => ("claimed", reservation.to_string()),
-                other => ("waiting", other.to_string()),
-            };
-            let clause = clause.trim_end_matches('.');
+        if let Err(EvictionBlocked { cause, .. }) = last_checks::decide(Evictor::Bridge, &facts) {
+            let cause = cause.to_string();
+            let clause = cause.trim_end_matches('.');
             return (
-                outcome,
+                "waiting",
                 retry_later(&format!("pod {} must wait: {clause}", name_of(pod))),
             );
         }
@@ -469,7 +468,7 @@ impl Bridge {
         let is_replaced = wait.is_only_for_workload()
             && replicas::is_replaced(&self.context.stores, pod, self.context.clock.now());
         match decide_in_outage(&outage, pod.namespace(), is_replaced) {
-            OutageDecision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain, pass, facts)),
+            OutageDecision::Pass(pass) => Ok(self.admit(eviction, drain, pass, facts)),
             OutageDecision::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
             // While the outage is expected to end by itself, leave its cause out of the message. For example, every upgrade
             // restarts drydock-apiserver, and the failed call's error would alarm users needlessly.

@@ -10,7 +10,6 @@ use super::review::EvictionReview;
 use crate::cache::pod::Pod;
 use crate::controllers::evictionrequest::interceptors::names_any;
 use crate::integrations::lookup::may_delay_others;
-use crate::last_checks::may_have_pdb_reservation;
 
 impl Bridge {
     /// Whether the pod may have an interceptor that delays its eviction. That cannot be ruled out before the hooks have been listed.
@@ -26,13 +25,11 @@ impl Bridge {
             || self.workloads.may_have_opted_in(pod)
     }
 
-    /// Whether the pod may have to wait for its own interceptors, or for those of another pod on its node or under its PDB.
+    /// Whether the pod may have to wait for its own interceptors, or for those of another pod on its node.
     pub(super) fn may_have_to_wait(&self, pod: &Pod) -> bool {
         let stores = &self.context.stores;
         let mut neighbors = pod.spec.node_name.iter().flat_map(|node| stores.pods_on(node));
-        self.may_be_protected(pod)
-            || may_have_pdb_reservation(stores, pod)
-            || neighbors.any(|other| self.may_be_protected(&other))
+        self.may_be_protected(pod) || neighbors.any(|other| self.may_be_protected(&other))
     }
 
     /// The same for the pod that a review names. If the cache lacks that pod, anything in its namespace that is protected counts.

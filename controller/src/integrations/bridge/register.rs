@@ -31,8 +31,7 @@ pub struct Flags {
     /// Serve the validating webhook /admit/evictions, which turns evictions by kubectl drain, the descheduler and autoscalers into EvictionRequests.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     eviction_bridge: bool,
-    /// Which evictions the bridge handles. The bridge can still delay other evictions, such as while a hook has reserved
-    /// the disruption that the pod's PDB allows.
+    /// Which evictions the bridge handles.
     #[arg(
         long,
         env = "DRYDOCK_EVICTION_BRIDGE_MODE",

@@ -62,8 +62,10 @@ pub(super) enum AttemptOutcome {
     /// The eviction is rejected, and has to wait.
     Rejected,
     Passed,
-    /// The attempt came after the deadline. An EvictionHook has made the pod unready, or the hook's Job has not started. The
-    /// controller must skip the remaining interceptors.
+    /// The eviction passes, but the PDB may reject it for ever, since an EvictionHook has already taken the pod's disruption.
+    LeftToController,
+    /// The attempt came after the deadline. An EvictionHook has made the pod unready or has taken its disruption, or the hook's
+    /// Job has not started. The controller must skip the remaining interceptors.
     Overdue,
 }
 
@@ -78,6 +80,10 @@ pub(super) fn request_update(
     now: Timestamp,
 ) -> Option<EvictionAttempt> {
     let is_rejected = attempt == AttemptOutcome::Rejected;
+    let needs_controller = matches!(
+        attempt,
+        AttemptOutcome::LeftToController | AttemptOutcome::Overdue
+    );
     let (review, lifetime) = (eviction.review, options.lifetime_of(eviction.review));
     let request = eviction.request.filter(|request| !request.is_finished());
     let stored = request.and_then(|request| REQUESTER.recorded_attempt(request));
@@ -121,9 +127,9 @@ pub(super) fn request_update(
     new_attempt.deadlines = DrainDeadlines {
         asks_once: deadlines.asks_once || before.asks_once || review.is_by_descheduler,
         // `asked_after` lists the failed interceptors after which the caller has retried, and so has confirmed that it still
-        // wants the eviction. Update it only for an attempt that the bridge rejects. An admitted attempt may still fail at the
-        // PDB, and if it counted, the controller would later evict the pod although the caller has stopped.
-        asked_after: match request.filter(|_| is_rejected) {
+        // wants the eviction. Do not update it for an attempt that simply passes. That attempt may still fail at the PDB, and
+        // if it counted, the controller would later evict the pod although the caller has stopped.
+        asked_after: match request.filter(|_| is_rejected || needs_controller) {
             Some(request) => gave_up(request).map(str::to_owned),
             None => before.asked_after,
         },

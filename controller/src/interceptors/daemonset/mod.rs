@@ -127,7 +127,6 @@ impl DaemonSetInterceptor {
             *lock(&active.last) = None;
             return postpone(turn, &blocked);
         }
-        let _in_flight = self.last_checks.in_flight(&self.context, &pod);
         match &last {
             Some(LastEvictionCall { rejection: None, .. }) => {
                 turn.blocked(

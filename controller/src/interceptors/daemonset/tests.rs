@@ -413,7 +413,7 @@ async fn escalation_that_is_set_in_the_past_ends_the_backoff() {
 
 #[tokio::test(start_paused = true)]
 async fn every_last_check_can_keep_a_pod() {
-    for (obstacle, expected) in Obstacle::ALL.into_iter().zip([true, false, false, false]) {
+    for (obstacle, expected) in Obstacle::ALL.into_iter().zip([true, false, false]) {
         let mut scene = Scene::new(&json!({}));
         let context = &scene.interceptor.context;
         let status = obstacle.arrange(&context.stores, DAEMON_SET_INTERCEPTOR, context.clock.now());

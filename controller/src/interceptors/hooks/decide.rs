@@ -17,14 +17,12 @@
 //! passed.
 //!
 //! [`attempt`] advances the pods that have a slot, with [`actions`] for what differs between a wait, an HTTP call and a Job.
-//! [`admit`] assigns slots, and [`budgets`] delays an action until the pod's PDB allows a disruption. With a [`reservation`], a
-//! slot is Pending for a few seconds before it is Running.
+//! [`admit`] assigns slots, and [`budgets`] delays an action until the pod's PDB allows a disruption.
 
 mod actions;
 mod admit;
 mod attempt;
 mod budgets;
-mod reservation;
 #[cfg(test)]
 mod tests;
 
@@ -44,9 +42,6 @@ const NOT_SELECTED: &str = InterceptorOutcome::NotSelected.message_prefix();
 struct HookRound<'a> {
     view: View<'a>,
     by_uid: HashMap<&'a str, &'a HookPod>,
-    /// The stored slots that are only [reserved](reservation), by the pod's UID. Each of these pods must be granted its slot
-    /// again in this decision.
-    reserved: HashMap<String, Slot>,
     decision: Decision,
 }
 
@@ -54,16 +49,12 @@ pub(super) fn decide(view: View<'_>) -> Decision {
     let mut round = HookRound {
         view,
         by_uid: view.members.iter().map(|one| (one.uid.as_str(), one)).collect(),
-        reserved: HashMap::new(),
         decision: Decision::default(),
     };
-    let stored = slots(view.hook)
-        .iter()
-        .filter(|slot| !view.unconfirmed.contains(&slot.uid));
+    let stored = slots(view.hook).iter();
     round.decision.slots = stored.filter_map(|slot| round.advance(slot.clone())).collect();
     round.admit();
     round.allow_cancellations();
-    round.decision.pdb_reservations = round.own_pdb_reservations();
     round.decision
 }
 

@@ -1,9 +1,8 @@
 //! What the leader remembers about an EvictionHook (a *hook*) between reconciles.
 //!
-//! If this state is lost, as in a restart, the next leader makes some API calls again. It may also repeat a POST to a pod, or
-//! start a call or Job without rereading the pod's PDB. A *slot* is a pod's entry in the hook's status.
+//! If this state is lost, as in a restart, the next leader makes some API calls again. It may also repeat a POST to a pod.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,16 +30,15 @@ pub(super) struct HookMemory {
     /// The current attempt of each pod, by the pod's UID: an HTTP call in progress, or a Job that this process has just tried to
     /// create.
     pub(super) attempts: HashMap<String, RunningAttempt>,
-    /// The UIDs of the pods whose slots the next decision ignores. After a new slot is stored, the pod's PDB is read again. For
-    /// these pods that read did not happen, or showed that the PDB no longer allows the disruption. So their call or Job was not
-    /// started.
-    pub(super) unconfirmed: HashSet<String>,
-    /// When this process first knew that each reserved slot was stored, by the UID of the pod's EvictionRequest.
-    ///
-    /// The call or Job of a *reserved* slot starts only after a delay of a few seconds. That delay counts from this time, and so
-    /// begins again under a new leader. The slot's own timestamp cannot be used: it was taken before the slot was stored, and
-    /// storing it may have been slow.
-    pub(super) reserved_at: HashMap<String, Timestamp>,
+    /// The entries in PDBs that this process has written for the hook's pods, by the pod's UID.
+    pub(super) entries: HashMap<String, WrittenEntry>,
+}
+
+/// A pod's entry in `status.disruptedPods` of its PDB.
+#[derive(Debug, Clone)]
+pub(super) struct WrittenEntry {
+    pub(super) pod: String,
+    pub(super) written_at: Timestamp,
 }
 
 /// The state that is discarded when the hook's spec changes.

@@ -5,12 +5,13 @@
 //! *turn* is the time in which the hook is the active interceptor of one pod's EvictionRequest.
 //!
 //! The pods of a hook share its slots, so they are decided together. `reconciler` collects the turns of each hook, and `observe`
-//! builds the input of `decide` from the caches. The slots are then stored, and only after that does `act` create Jobs and call
-//! pods. Start at `decide`.
+//! builds the input of `decide` from the caches. Each pod then takes its `disruption` of its PDB, the slots are stored, and only
+//! after that does `act` create Jobs and call pods. Start at `decide`.
 
 mod act;
 mod conditions;
 mod decide;
+mod disruption;
 mod http;
 mod job;
 mod memory;

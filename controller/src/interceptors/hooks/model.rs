@@ -3,9 +3,9 @@
 //! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook
 //! is the active interceptor of a request. A *surge* starts a pod's replacement before the pod is evicted.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
-use drydock_client::evictionhook::{EvictionHook, Phase, Slot};
+use drydock_client::evictionhook::{EvictionHook, Slot};
 use drydock_client::reason::Reason;
 pub(super) use drydock_drain::hooks::HookEvaluation;
 pub(super) use drydock_drain::hooks::group::MemberHealth;
@@ -21,16 +21,8 @@ use crate::last_checks::EvictionBlocked;
 pub(super) struct View<'a> {
     /// The hook. Its status has the stored slots.
     pub(super) hook: &'a EvictionHook,
-    /// The UIDs of the pods whose stored slots the decision ignores. After a new slot is stored, the pod's PDB is read again. For
-    /// these pods that read did not happen, or showed that the PDB no longer allows their [`RequiredDisruptions`].
-    pub(super) unconfirmed: &'a HashSet<String>,
-    /// For each [reserved](is_reserved) slot: when this process first knew that the slot was stored. The key is the UID of the
-    /// pod's request.
-    pub(super) reserved_at: &'a HashMap<String, Timestamp>,
     pub(super) selection: &'a Selection,
     pub(super) members: &'a [HookPod],
-    /// The PDB reservations of the namespace's other hooks that make a call or run a Job.
-    pub(super) pdb_reservations: &'a [PdbReservation],
     /// How many replicas each owner of the pods wants, not counting a surge's extra pods, by the owner's UID. An owner has no
     /// entry if that number is unknown.
     pub(super) replicas: &'a HashMap<String, usize>,
@@ -75,8 +67,11 @@ pub(super) struct HookPod {
     pub(super) job: Option<String>,
     /// The PDBs that can block the pod's eviction. Empty if the pod has no request.
     pub(super) budgets: Vec<Budget>,
-    /// Whether the pod's PDB also selects ready pods that the hook does not select. Set only during the hook's turn.
-    pub(super) shares_budget: bool,
+    /// Whether the pod already holds a disruption of its PDB, as after an earlier hook's call or Job. Set only during the hook's
+    /// turn.
+    pub(super) holds_disruption: bool,
+    /// Whether a rolling update may still delete another ready pod of the pod's PDB. Set only during the hook's turn.
+    pub(super) awaits_update: bool,
     pub(super) request: HookRequest,
 }
 
@@ -98,28 +93,8 @@ impl HookPod {
     }
 }
 
-/// Whether the slot is only *reserved*: it holds a disruption of the pod's PDB, and its first call or Job has not started yet.
-pub(super) fn is_reserved(slot: &Slot) -> bool {
-    slot.phase == Phase::Pending && slot.attempt.is_none()
-}
-
-/// A reservation of one of a PDB's allowed disruptions, which a pod will use once its hook is done.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PdbReservation {
-    /// The name of the PDB.
-    pub(super) budget: String,
-    /// The UID of the pod.
-    pub(super) pod: String,
-}
-
-/// How many disruptions a PDB must still allow after a pod's new slot is stored. The PDB is read again at that point, because the
-/// evictions of other pods respect this pod's [`PdbReservation`] only once the slot is stored.
-#[derive(Debug)]
-pub(super) struct RequiredDisruptions {
-    pub(super) reservation: PdbReservation,
-    /// The pod's own disruption, plus those that other pods reserved earlier.
-    pub(super) disruptions: usize,
-}
+/// Why a pod's PDB keeps its action from starting: the reason for the condition `Blocked`, if any, and a message.
+pub(super) type PdbBlocker = (Option<Reason>, String);
 
 /// What the hook needs to know about a pod's request. It has the default values if the pod has no request, or a canceled one.
 #[derive(Debug, Clone, Default)]
@@ -149,6 +124,8 @@ pub(super) struct HookRequest {
     /// it again. The pod then gets no new slot until `halfway_to_kill` or `latest_hook_start` has passed. `None` also if the
     /// checks have not run for this pod.
     pub(super) failed_check: Option<EvictionBlocked>,
+    /// Why the pod's call or Job could not take a disruption of its PDB. `None` also if that was not tried in this reconcile.
+    pub(super) refusal: Option<PdbBlocker>,
     /// Whether a surge is expected to add a ready replacement once this hook is done. The hook then does not wait for the PDB,
     /// which may allow the disruption only once that replacement is ready. Always false while `stage` is `Before`.
     pub(super) will_surge: bool,
@@ -254,10 +231,6 @@ pub(super) struct Decision {
     /// The names of Jobs to delete before the slots are stored, since the new slots no longer name them.
     pub(super) obsolete_jobs: Vec<String>,
     pub(super) slots: Vec<Slot>,
-    /// The PDB reservations of the pods in `slots`.
-    pub(super) pdb_reservations: Vec<PdbReservation>,
-    /// What the PDBs must allow for the pods whose first call or Job is in `effects`.
-    pub(super) required_disruptions: Vec<RequiredDisruptions>,
     /// How many pods wait for a slot.
     pub(super) waiting: usize,
     /// What to report in each pod's request. The verdicts, effects and events apply only once the slots are stored.

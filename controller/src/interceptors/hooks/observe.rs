@@ -13,7 +13,7 @@ use drydock_client::evictionrequest::{
     DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR, IMPERATIVE_EVICTION,
 };
 use drydock_client::interceptor::{Turn, is_turn_of};
-use drydock_drain::budgets::requires_no_pod;
+use drydock_drain::budgets::{holds_disruption, requires_no_pod};
 use drydock_drain::hooks::{EvictionRanking, group, slots};
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::Detachment;
@@ -168,8 +168,9 @@ impl ObservedHookPods {
             hook,
             interceptor: interceptor_name(&hook.name_any()),
             healthy: vec![OnceCell::new(); self.budgets.len()],
-            shared: vec![OnceCell::new(); self.budgets.len()],
+            outdated: vec![OnceCell::new(); self.budgets.len()],
             has_turns: !turns.is_empty(),
+            newest_turn: OnceCell::new(),
             raised: replicas.raised_pods(namespace),
             surges: HashMap::new(),
             now,
@@ -233,10 +234,12 @@ struct HookPodBuilder<'a> {
     /// The number of healthy pods of each PDB in [`ObservedHookPods::budgets`]. It is counted from the cached pods, because a PDB's
     /// status lags.
     healthy: Vec<OnceCell<i32>>,
-    /// Whether each PDB in [`ObservedHookPods::budgets`] has healthy pods that the hook does not select.
-    shared: Vec<OnceCell<bool>>,
+    /// For each PDB in [`ObservedHookPods::budgets`], the UIDs of its pods that a rolling update may still delete.
+    outdated: Vec<OnceCell<Vec<String>>>,
     /// Whether the hook is the active interceptor for any pod.
     has_turns: bool,
+    /// When the hook last became the active interceptor of a request.
+    newest_turn: OnceCell<Timestamp>,
     /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
     raised: HashSet<String>,
     /// Caches whether an interceptor would surge a pod.
@@ -273,7 +276,12 @@ impl HookPodBuilder<'_> {
                 pod.spec.is_probed,
             ),
             is_ungrouped_replica: group::is_ungrouped_replica(&self.hook.spec, &pod.metadata),
-            shares_budget: has_turn && self.shares_budget(pod),
+            holds_disruption: has_turn
+                && observed
+                    .budgets
+                    .iter()
+                    .any(|(budget, _)| holds_disruption(budget, pod.name())),
+            awaits_update: has_turn && self.awaits_update(pod),
             job: job_of(self.hook, pod).map(str::to_owned),
             budgets: request.map(|_| self.budgets(pod)).unwrap_or_default(),
             request: request
@@ -282,28 +290,31 @@ impl HookPodBuilder<'_> {
         }
     }
 
-    /// Whether one of the pod's PDBs has healthy pods that the hook does not select. This compares counts instead of checking
-    /// each pod, since a PDB may select many more pods than the hook.
-    fn shares_budget(&self, pod: &Pod) -> bool {
-        let ObservedHookPods {
-            budgets,
-            selected,
-            pods,
-            ..
-        } = self.observed;
-        budgets
-            .iter()
-            .zip(&self.shared)
-            .any(|((budget, selector), is_shared)| {
-                let has_others = || {
-                    let own = selected.iter().filter_map(|uid| pods.get(uid));
-                    let own = own.filter(|one| {
-                        one.is_ready() && !one.is_terminating() && selects(Some(selector), one)
-                    });
-                    usize::try_from(self.stores.healthy_pods(budget)).unwrap_or_default() > own.count()
+    /// Whether the pod is ready, and a rolling update may still delete another ready pod of its PDB.
+    fn awaits_update(&self, pod: &Pod) -> bool {
+        let mut budgets = self.observed.budgets.iter().zip(&self.outdated);
+        pod.is_ready()
+            && budgets.any(|((budget, selector), outdated)| {
+                let find = || {
+                    let pods = self.stores.pods_of_budget(budget);
+                    self.replicas.outdated_pods(&pods, self.newest_turn(), self.now)
                 };
-                selects(Some(selector), pod) && *is_shared.get_or_init(has_others)
+                selects(Some(selector), pod) && outdated.get_or_init(find).iter().any(|uid| uid != pod.uid())
             })
+    }
+
+    fn newest_turn(&self) -> Timestamp {
+        *self.newest_turn.get_or_init(|| {
+            let statuses = self
+                .observed
+                .requests
+                .values()
+                .flat_map(|request| &request.status);
+            let entries = statuses.flat_map(|status| &status.interceptors);
+            let own = entries.filter(|entry| entry.name == self.interceptor);
+            let activations = own.filter_map(|entry| Some(entry.activation_time.as_ref()?.0));
+            activations.max().unwrap_or(self.now)
+        })
     }
 
     /// The PDBs that can block the pod's eviction. While the hook has turns, their allowed disruptions are capped by the healthy

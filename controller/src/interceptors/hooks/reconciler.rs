@@ -4,9 +4,10 @@
 //! pods are out of service at once. A *turn* is the time in which the hook is the active interceptor of a request.
 
 mod effects;
+mod entries;
 mod evaluations;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use drydock_client::evictionhook::{
 use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
-use drydock_drain::hooks::{calls_or_runs_job, slots};
+use drydock_drain::hooks::slots;
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
@@ -30,7 +31,7 @@ use super::conditions::{self, HookFault};
 use super::decide::decide;
 use super::http::CallLimits;
 use super::memory::HookMemory;
-use super::model::{ActionProgress, Decision, HookPod, HookVerdict, PdbReservation, View};
+use super::model::{ActionProgress, Decision, HookPod, HookVerdict, View};
 use super::observe::ObservedHookPods;
 use super::pending_decisions::PendingHookDecisions;
 use crate::cache::context::Context;
@@ -73,9 +74,6 @@ pub(super) struct Reconciler {
     pub(super) memories: Mutex<HashMap<ObjectKey, Arc<tokio::sync::Mutex<HookMemory>>>>,
     /// The names of the PDBs of each hook's pods.
     pub(super) budgets: Mutex<HashMap<ObjectKey, BTreeSet<String>>>,
-    /// The PDB reservations of the hooks that make a call or run a Job. Hooks are decided concurrently, so each records its
-    /// reservations here for the others to see, even before its slots are stored.
-    pub(super) pdb_reservations: Mutex<BTreeMap<ObjectKey, Vec<PdbReservation>>>,
 }
 
 /// One reconcile of a hook that exists.
@@ -85,6 +83,8 @@ struct ReconcilePass<'a> {
     hook: Arc<EvictionHook>,
     turns: HashMap<String, Turn>,
     memory: &'a mut HookMemory,
+    /// The UIDs of the pods whose call or Job got no disruption of its PDB.
+    refused: HashSet<String>,
     /// When to reconcile again.
     next: Vec<Timestamp>,
     /// The first API error that did not stop the reconcile.
@@ -114,7 +114,6 @@ impl Reconciler {
             pending_decisions: PendingHookDecisions::default(),
             memories: Mutex::default(),
             budgets: Mutex::default(),
-            pdb_reservations: Mutex::default(),
         }
     }
 
@@ -167,7 +166,6 @@ impl Reconciler {
         let Some(hook) = hook else {
             lock(&self.memories).remove(key);
             lock(&self.budgets).remove(key);
-            lock(&self.pdb_reservations).remove(key);
             self.report_to_all(
                 key,
                 &turns,
@@ -184,6 +182,7 @@ impl Reconciler {
             hook: memory.newest(hook),
             turns,
             memory: &mut memory,
+            refused: HashSet::new(),
             next: Vec::new(),
             failure: None,
         };
@@ -211,30 +210,6 @@ impl Reconciler {
             DELAY_PER_POD,
             self.runner.context.stores.pods.len_in(&key.0),
         ))
-    }
-
-    /// Runs `decide` with the PDB reservations of the namespace's other hooks. If this hook makes a call or runs a Job, also
-    /// records this hook's new reservations, under the same lock.
-    fn with_pdb_reservations(
-        &self,
-        key: &ObjectKey,
-        hook: &EvictionHook,
-        decide: impl FnOnce(&[PdbReservation]) -> Decision,
-    ) -> Decision {
-        let mut all = lock(&self.pdb_reservations);
-        all.remove(key);
-        let of_namespace = all
-            .range((key.0.clone(), String::new())..)
-            .take_while(|(other, _)| other.0 == key.0);
-        let others: Vec<_> = of_namespace
-            .flat_map(|(_, reservations)| reservations)
-            .cloned()
-            .collect();
-        let decision = decide(&others);
-        if calls_or_runs_job(&hook.spec) && !decision.pdb_reservations.is_empty() {
-            all.insert(key.clone(), decision.pdb_reservations.clone());
-        }
-        decision
     }
 
     fn hooks(&self, key: &ObjectKey) -> Api<Lean<EvictionHook>> {
@@ -277,8 +252,6 @@ impl ReconcilePass<'_> {
                     .into_iter()
                     .chain([reconciler.after(reconciler.pending_decisions.scaled_interval(BUSY_POLL))]),
             );
-        } else {
-            lock(&reconciler.pdb_reservations).remove(self.key);
         }
         for name in &decision.obsolete_jobs {
             // If the deletion fails, go on with the reconcile: the Job's TTL removes the finished Job later.
@@ -299,9 +272,16 @@ impl ReconcilePass<'_> {
             Some(condition) => drop(set_condition(&mut status.conditions, condition)),
             None => status.conditions.retain(|condition| condition.type_ != ORDERED),
         }
-        self.store_and_confirm(status, &mut decision, &observed).await?;
+        if let Err(error) = self.store(status).await {
+            // After a conflict it is not known which slots are stored, and the next reconcile follows at once.
+            if !error.is_conflict() {
+                Box::pin(self.keep_entries(slots(&hook))).await;
+            }
+            return Err(error);
+        }
         self.publish(&decision, &observed);
         self.act(&decision, &observed).await;
+        Box::pin(self.keep_entries(&decision.slots)).await;
         for (uid, verdict) in decision.verdicts {
             let request = observed.requests.get(&uid).and_then(|request| request.uid());
             self.next.extend(reconciler.pending_decisions.report(
@@ -454,26 +434,19 @@ impl ReconcilePass<'_> {
         self.memory.of_generation.evaluations.retain(|uid, (known, _)| {
             hook.spec.wait.is_some() && self.turns.contains_key(uid) && *known == version(uid)
         });
-        let key = self.key;
         let decide_with = |memory: &HookMemory, members: &[HookPod]| {
             let known = memory.of_generation.evaluations.iter();
-            let evaluations = known.map(|(uid, (_, one))| (uid.clone(), one.clone())).collect();
-            reconciler.with_pdb_reservations(key, &hook, |reservations| {
-                decide(View {
-                    pdb_reservations: reservations,
-                    hook: &hook,
-                    unconfirmed: &memory.unconfirmed,
-                    reserved_at: &memory.reserved_at,
-                    selection,
-                    members,
-                    replicas: &replicas,
-                    evaluations: &evaluations,
-                    progress: &progress,
-                    now,
-                })
+            decide(View {
+                hook: &hook,
+                selection,
+                members,
+                replicas: &replicas,
+                evaluations: &known.map(|(uid, (_, one))| (uid.clone(), one.clone())).collect(),
+                progress: &progress,
+                now,
             })
         };
-        let mut checked = HashSet::new();
+        let (mut checked, mut asked) = (HashSet::new(), HashSet::new());
         let resumed = members
             .iter()
             .filter(|member| reconciler.last_checks.rechecks.is_waiting(&member.request.uid));
@@ -487,6 +460,7 @@ impl ReconcilePass<'_> {
         while self
             .recheck(observed, &mut members, self.starting(&decision), &mut checked)
             .await
+            || Box::pin(self.take_disruptions(observed, &mut members, &decision, &mut asked)).await
         {
             decision = decide_with(self.memory, &members);
         }
@@ -575,9 +549,6 @@ impl ReconcilePass<'_> {
         context.report_status_write(&*hook, &written);
         self.memory.newest(cached(written?));
         self.memory.written_at = Some(now);
-        // Stop ignoring the slots of the pods in `unconfirmed`, since it is now certain which slots are stored. This conditional
-        // write has succeeded, so no earlier write with an unknown result can still be applied.
-        self.memory.unconfirmed.clear();
         for condition in status
             .conditions
             .iter()

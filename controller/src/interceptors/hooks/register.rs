@@ -103,7 +103,6 @@ impl Register for Flags {
             // This replica no longer leads. Dropping the hooks' state aborts the HTTP calls to pods, which the next leader
             // repeats.
             lock(&reconciler.memories).clear();
-            lock(&reconciler.pdb_reservations).clear();
         });
     }
 }

@@ -52,9 +52,9 @@ fn patched(mut object: Value, patch: &Value) -> Value {
 /// an error response, which every call to that path gets.
 type Objects = Arc<Mutex<serde_json::Map<String, Value>>>;
 
-/// A special key in [`Objects`], whose value is a map of further objects. The fake API server starts to serve those objects when
-/// it gets the next PATCH.
-const AFTER_PATCH: &str = "later";
+/// A special member of an object in [`Objects`]: the error response that each PATCH of the object gets.
+const REJECTS_WRITES: &str = "rejectsWrites";
+const PDB: &str = "poddisruptionbudgets/pdb";
 
 fn respond(objects: &Objects, request: &ReceivedRequest) -> (u16, Value) {
     let path = request
@@ -64,13 +64,19 @@ fn respond(objects: &Objects, request: &ReceivedRequest) -> (u16, Value) {
         .unwrap_or_default()
         .trim_end_matches("/status");
     let mut objects = objects.lock().unwrap();
-    if request.method == "PATCH"
-        && let Some(Value::Object(later)) = objects.remove(AFTER_PATCH)
-    {
-        objects.extend(later);
+    if path == "poddisruptionbudgets" || path == "pods" {
+        let items = objects
+            .iter()
+            .filter(|(key, _)| key.starts_with(&format!("{path}/")));
+        let items: Vec<_> = items.map(|(_, object)| object).collect();
+        return (200, json!({"metadata": {}, "items": items}));
     }
     match (request.method.as_str(), objects.get_mut(path)) {
         (_, Some(object)) if object["code"].is_number() => (typed(object["code"].clone()), object.clone()),
+        ("PATCH", Some(object)) if object[REJECTS_WRITES].is_object() => (
+            typed(object[REJECTS_WRITES]["code"].clone()),
+            object[REJECTS_WRITES].clone(),
+        ),
         ("POST", _) => (201, request.body.clone()),
         ("PATCH", Some(object)) => {
             let version: u64 = object["metadata"]["resourceVersion"]
@@ -163,11 +169,28 @@ impl Scene {
     }
 
     fn budget(&self, name: &str, healthy: i32, desired: i32) {
-        self.stores.budgets.put(typed(json!({
-            "metadata": {"name": name, "namespace": "shop"},
+        self.stores.budgets.put(typed(self.serve(&format!("poddisruptionbudgets/{name}"), json!({
+            "metadata": {"name": name, "namespace": "shop", "resourceVersion": "1"},
             "spec": {"selector": {"matchLabels": {"app": "db"}}},
             "status": {"currentHealthy": healthy, "desiredHealthy": desired, "disruptionsAllowed": (healthy - desired).max(0), "expectedPods": 2},
-        })));
+        }))));
+    }
+
+    /// Changes an object in the API, but not in the cache.
+    fn change(&self, path: &str, patch: &Value) {
+        merge(self.objects.lock().unwrap().get_mut(path).unwrap(), patch);
+    }
+
+    /// The time of the entry of `db-0` in the PDB.
+    fn entry(&self) -> Value {
+        self.objects.lock().unwrap()[PDB]["status"]["disruptedPods"]["db-0"].clone()
+    }
+
+    /// Lets the cache show the PDB.
+    fn watch_budget(&self) {
+        self.stores
+            .budgets
+            .put(typed(self.objects.lock().unwrap()[PDB].clone()));
     }
 
     /// Creates the pod's EvictionRequest with these interceptors. The first hook among them is active, and the returned receiver
@@ -328,78 +351,121 @@ async fn a_hook_whose_jobs_cannot_be_read_is_not_accepted_and_creates_one_job() 
 }
 
 #[tokio::test]
-async fn a_slot_that_appears_after_a_failed_write_needs_its_pdb_unless_another_leader_wrote_it() {
-    for (code, reason, is_kept) in [(504, "Timeout", false), (409, "Conflict", true)] {
-        let mut scene = Scene::new();
-        scene.budget("pdb", 2, 1);
+async fn the_disruption_is_taken_first_renewed_each_minute_and_given_back_after_a_cancel() {
+    let mut scene = Scene::new();
+    scene.budget("pdb", 2, 1);
+    let verdict = scene.request("db-0", &[DB], &json!({})).await;
+    assert_eq!(
+        scene.reconcile("db").await[..2],
+        ["PATCH poddisruptionbudgets", "PATCH evictionhooks"]
+    );
+    scene.watch_budget();
+    for (second, expected) in [(NOW + 59, NOW), (NOW + 60, NOW + 60)] {
+        scene.clock.set(at(second));
         scene.reconcile("db").await;
-        let _verdict = scene.request("db-0", &[DB], &json!({})).await;
-        scene.serve("evictionhooks/db", failure(code, reason, "no", json!({})).1);
-        scene.reconcile("db").await;
-        scene.budget("pdb", 1, 1);
-        assert!(scene.reconcile("db").await.is_empty());
-        let late = json!({"metadata": {"resourceVersion": "9"}, "status": {"slots": [slot(&json!({}))]}});
-        scene.hook("db", &late);
-        let has_job = scene.reconcile("db").await.contains(&"POST jobs".to_owned());
-        assert_eq!(
-            (has_job, slots(&scene.stored("db")).len()),
-            (is_kept, is_kept.into()),
-            "{code}"
-        );
+        assert_eq!(scene.entry(), json!(at(expected)));
     }
+    drop(verdict);
+    scene.stores.requests.delete("shop", "db-0");
+    scene.objects.lock().unwrap().remove("evictionrequests/db-0");
+    scene.reconcile("db").await;
+    assert_eq!(scene.entry(), Value::Null);
 }
 
 #[tokio::test]
-async fn a_pdb_with_ready_pods_outside_the_hook_is_read_again_three_seconds_after_the_slot_is_stored() {
-    for (selected, allowed_later, restarts, expected) in [
-        (None, 1, false, Some(0)),
-        (Some("db-0"), 1, false, Some(3)),
-        (Some("db-0"), 1, true, Some(5)),
-        (Some("db-0"), 0, false, None),
-    ] {
+async fn a_slot_that_appears_after_a_failed_write_needs_its_disruption_again() {
+    let mut scene = Scene::new();
+    scene.budget("pdb", 2, 1);
+    scene.reconcile("db").await;
+    let _verdict = scene.request("db-0", &[DB], &json!({})).await;
+    scene.serve("evictionhooks/db", failure(504, "Timeout", "no", json!({})).1);
+    scene.reconcile("db").await;
+    assert_eq!(scene.entry(), Value::Null);
+    scene.budget("pdb", 1, 1);
+    scene.pod("db-1", &json!({"status": {"conditions": []}}));
+    scene.hook(
+        "db",
+        &json!({"metadata": {"resourceVersion": "9"}, "status": {"slots": [slot(&json!({}))]}}),
+    );
+    for _ in 0..2 {
+        assert!(!scene.reconcile("db").await.contains(&"POST jobs".to_owned()));
+        assert_eq!(scene.entry(), Value::Null);
+    }
+    scene.pod("db-1", &json!({}));
+    scene.budget("pdb", 2, 1);
+    assert!(scene.reconcile("db").await.contains(&"POST jobs".to_owned()));
+}
+
+/// An earlier release stored such a slot for 3 s before the first attempt, and wrote no entry.
+#[tokio::test]
+async fn a_stored_slot_without_an_attempt_starts_once_it_has_its_disruption() {
+    for (healthy, expected) in [(2, json!(at(NOW))), (1, Value::Null)] {
         let mut scene = Scene::new();
-        scene.budget("pdb", 2, 1);
+        scene.budget("pdb", healthy, 1);
+        let pending = slot(&json!({"phase": "Pending", "attempt": null, "job": null, "deadline": null}));
         scene.hook(
             "db",
-            &json!({"spec": {"when": "true", "podSelector": {"matchLabels": {"pod": selected}}}}),
+            &json!({"status": {"observedGeneration": 1, "slots": [pending]}}),
         );
         let _verdict = scene.request("db-0", &[DB], &json!({})).await;
-        let mut started = None;
-        for second in 0..8 {
-            scene.clock.set(at(NOW + second));
-            if restarts && second == 2 {
-                scene.stores.hooks.put(scene.stored("db"));
-                scene.reconciler.memories.lock().unwrap().clear();
-            }
-            if scene.reconcile("db").await.contains(&"POST jobs".to_owned()) {
-                started.get_or_insert(second);
-            }
-            // Change the PDB only in the API, not in the cache.
-            let mut budget = json!(*scene.stores.budgets.get("shop", "pdb").unwrap());
-            budget["status"]["disruptionsAllowed"] = json!(allowed_later);
-            scene.serve("poddisruptionbudgets", json!({"metadata": {}, "items": [budget]}));
-        }
-        assert_eq!(
-            (started, slots(&scene.stored("db")).is_empty()),
-            (expected, expected.is_none())
+        let has_job = scene.reconcile("db").await.contains(&"POST jobs".to_owned());
+        assert_eq!((has_job, scene.entry()), (healthy == 2, expected));
+    }
+}
+
+/// The retry waits for the other pod, which may recover only by its own eviction. The entry would make the PDB reject that.
+#[tokio::test]
+async fn between_attempts_a_ready_pod_gives_its_disruption_back_if_another_pod_fails() {
+    for (is_other_ready, expected) in [("True", json!(at(NOW))), ("False", Value::Null)] {
+        let mut scene = Scene::new();
+        let ready = json!({"type": "Ready", "status": is_other_ready});
+        scene.pod("db-1", &json!({"status": {"conditions": [ready]}}));
+        scene.budget("pdb", 1, 1);
+        scene.change(PDB, &json!({"status": {"disruptedPods": {"db-0": at(NOW - 30)}}}));
+        scene.watch_budget();
+        let failed = slot(&json!({"phase": "Failed", "attempt": 1, "nextAttemptTime": at(NOW + 60)}));
+        scene.hook(
+            "db",
+            &json!({"status": {"observedGeneration": 1, "slots": [failed]}}),
         );
+        let _verdict = scene.request("db-0", &[DB], &json!({})).await;
+        scene.reconcile("db").await;
+        assert_eq!(scene.entry(), expected);
     }
 }
 
 #[tokio::test]
-async fn no_job_is_created_if_the_pdb_closes_while_the_slot_is_written() {
+async fn without_its_disruption_a_job_is_created_only_after_an_escalation() {
+    let rejected = |code, reason| json!({REJECTS_WRITES: failure(code, reason, "no", json!({})).1});
+    let closed = json!({"status": {"disruptionsAllowed": 0}});
+    for change in [
+        closed,
+        rejected(409, "Conflict"),
+        rejected(403, "Forbidden"),
+        rejected(500, "InternalError"),
+    ] {
+        for escalation in [None, Some(at(NOW))] {
+            let mut scene = Scene::new();
+            scene.budget("pdb", 2, 1);
+            scene.change(PDB, &change);
+            let requesters = json!([{"name": "a.example.com", "ignoreBudgetsAfter": escalation}]);
+            let _verdict = scene
+                .request("db-0", &[DB], &json!({"spec": {"requesters": requesters}}))
+                .await;
+            let has_job = scene.reconcile("db").await.contains(&"POST jobs".to_owned());
+            let has_slot = !slots(&scene.stored("db")).is_empty();
+            assert_eq!([has_job, has_slot], [escalation.is_some(); 2], "{change}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_successor_with_the_same_name_gets_no_entry() {
     let mut scene = Scene::new();
     scene.budget("pdb", 2, 1);
     let _verdict = scene.request("db-0", &[DB], &json!({})).await;
-    let closed = json!({"metadata": {"name": "pdb"}, "status": {"disruptionsAllowed": 0}});
-    scene.serve(
-        AFTER_PATCH,
-        json!({"poddisruptionbudgets": {"metadata": {}, "items": [closed]}}),
-    );
-    for slots_left in [1, 0] {
-        assert_eq!(scene.reconcile("db").await, ["PATCH evictionhooks"]);
-        assert_eq!(slots(&scene.stored("db")).len(), slots_left);
-    }
+    scene.change("pods/db-0", &json!({"metadata": {"uid": "successor"}}));
+    assert_eq!(scene.reconcile("db").await, ["PATCH evictionhooks"]);
 }
 
 #[tokio::test]

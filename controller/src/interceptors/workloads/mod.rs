@@ -15,6 +15,7 @@ mod node_autoscalers;
 pub(crate) mod objects;
 pub(crate) mod opt_ins;
 mod order;
+mod outdated;
 mod partial_decode;
 mod pending_decision;
 mod reconciler;

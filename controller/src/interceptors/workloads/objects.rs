@@ -205,7 +205,13 @@ impl WorkloadFacts for StatefulSet {
     }
 
     fn of(full: Self::Full) -> Self {
-        Self::from(&full.spec)
+        Self {
+            update_revision: full
+                .status
+                .and_then(|status| status.update_revision)
+                .unwrap_or_default(),
+            ..Self::from(&full.spec)
+        }
     }
 }
 

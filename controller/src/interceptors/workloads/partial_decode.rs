@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::core::v1 as core;
 use kube::api::ObjectMeta;
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::cache::decoding::Parts;
@@ -42,16 +41,17 @@ pub(super) fn replica_set<'de, D: Deserializer<'de>>(object: D) -> Result<apps::
 }
 
 pub(super) fn stateful_set<'de, D: Deserializer<'de>>(object: D) -> Result<apps::StatefulSet, D::Error> {
-    let sent = Parts::<StatefulSetSpec, IgnoredAny>::deserialize(object)?;
+    let sent = Parts::<StatefulSetSpec, _>::deserialize(object)?;
     Ok(apps::StatefulSet {
         metadata: sent.metadata,
         spec: apps::StatefulSetSpec {
             replicas: sent.spec.replicas,
             min_ready_seconds: sent.spec.min_ready_seconds,
             update_strategy: sent.spec.update_strategy,
+            ordinals: sent.spec.ordinals,
             ..apps::StatefulSetSpec::default()
         },
-        status: None,
+        status: sent.status,
     })
 }
 
@@ -72,6 +72,7 @@ struct StatefulSetSpec {
     replicas: Option<i32>,
     min_ready_seconds: Option<i32>,
     update_strategy: Option<apps::StatefulSetUpdateStrategy>,
+    ordinals: Option<apps::StatefulSetOrdinals>,
 }
 
 #[derive(Deserialize)]

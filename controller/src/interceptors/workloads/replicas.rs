@@ -11,13 +11,14 @@ use drydock_drain::hooks::group;
 use drydock_drain::surge::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, MinReplicasRaise, STATEFUL_SET_INTERCEPTOR,
 };
+use jiff::Timestamp;
 use kube::api::ObjectMeta;
 
 use super::cluster::WorkloadCaches;
 use super::objects::{Slim, WorkloadFacts};
 use super::opt_ins::{self, PodHandler};
 use super::surge_result::SurgeResult;
-use super::{deployment, hpa, replicaset, statefulset};
+use super::{deployment, hpa, outdated, replicaset, statefulset};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
@@ -80,6 +81,14 @@ impl WorkloadLookup {
             all.extend(sets.into_iter().map(|(replicas, uid)| (uid, replicas)));
         }
         all
+    }
+
+    /// The UIDs of those of `pods` that are ready, and that a rolling update may still delete. The caller has waited `since` then.
+    pub(crate) fn outdated_pods(&self, pods: &[Arc<Pod>], since: Timestamp, now: Timestamp) -> Vec<String> {
+        self.0
+            .get()
+            .map(|cluster| outdated::pods(cluster, pods, since, now))
+            .unwrap_or_default()
     }
 
     /// Whether an operator manages the pod. See [`history::has_operator`].

@@ -151,7 +151,7 @@ mod tests {
             replicas: 2,
             max_unavailable: 1,
             min_ready_seconds: 10,
-            is_on_delete: false,
+            ..StatefulSet::default()
         };
         let mut members = [
             member("db-0", WorkloadStage::Active(at(0))),

@@ -41,24 +41,6 @@ fn pinned(facts: &mut LastCheckFacts) {
     });
 }
 
-/// The PDB needs two of its three pods to be healthy, and another pod's hook has reserved the one allowed disruption.
-fn pdb_reserved(facts: &mut LastCheckFacts) {
-    facts.budget = Some(SharedBudget {
-        name: "db".to_owned(),
-        desired_healthy: 2,
-        healthy: 1,
-        reserving_pods: vec![ReservingPod {
-            name: "leader".to_owned(),
-            is_healthy: true,
-            is_progressing: true,
-        }],
-    });
-}
-
-fn reserving_pod(facts: &mut LastCheckFacts) -> &mut ReservingPod {
-    &mut facts.budget.as_mut().unwrap().reserving_pods[0]
-}
-
 type Change = fn(&mut LastCheckFacts);
 
 fn nothing(_: &mut LastCheckFacts) {}
@@ -84,13 +66,6 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("a pod that leaves last", pinned, nothing, "x.xx"),
     ("the same, past the request's deadline", pinned, |it| it.is_out_of_time = true, "..x."),
     ("the same, on a doomed pod", pinned, |it| it.is_killed_anyway = true, "...."),
-    ("a claim", pdb_reserved, nothing, "xxx."),
-    ("the same, past the deadline", pdb_reserved, |it| it.is_out_of_time = true, "xxx."),
-    ("the same, with a pod to spare", pdb_reserved, |it| it.budget.as_mut().unwrap().healthy = 2, "...."),
-    ("the same, on a doomed pod", pdb_reserved, |it| it.is_killed_anyway = true, "...."),
-    ("the same, bypassing PDBs", pdb_reserved, |it| it.ignores_budgets = true, "..x."),
-    ("the same, by stale slots", pdb_reserved, |it| it.are_slots_stale = true, "xx.."),
-    ("the same, by a pod that is held back", pdb_reserved, |it| reserving_pod(it).is_progressing = false, "..x."),
     ("a rolling update", |it| it.races_update = true, |it| it.is_out_of_time = true, "xx.x"),
     ("the same, on a doomed pod", |it| it.races_update = true, |it| it.is_killed_anyway = true, "xx.."),
     ("the same, bypassing PDBs", |it| it.races_update = true, |it| it.ignores_budgets = true, "...."),
@@ -121,6 +96,5 @@ fn a_pod_that_stays_is_told_why_and_when_to_ask_again() {
         let EvictionBlocked { cause, next } = decide(Evictor::Controller, &facts).unwrap_err();
         (cause.reason(), next.as_millisecond())
     };
-    let expected = [(None, 100_200), (None, 102_000), (Some(Reason::Budget), 102_000)];
-    assert_eq!([job, resumed, pdb_reserved].map(stay), expected);
+    assert_eq!([job, resumed].map(stay), [(None, 100_200), (None, 102_000)]);
 }

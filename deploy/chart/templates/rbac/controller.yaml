@@ -47,6 +47,10 @@ rules:
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [list, watch]
+# Takes a pod's disruption before its hook's call or Job, as an eviction would.
+- apiGroups: [policy]
+  resources: [poddisruptionbudgets/status]
+  verbs: [patch]
 # Whether the pods of a group can only be disrupted together.
 - apiGroups: [scheduling.k8s.io]
   resources: [podgroups]

@@ -1,7 +1,8 @@
 {{- $unready := (.Values.surge).unreadyDelaySeconds }}
 {{- $preempts := (.Values.preemption).enabled }}
 {{- if $unready }}
-# Lets the controller take a surged pod out of its Services before the eviction.
+# Lets the controller take a surged pod out of its Services before the eviction. It also sets DisruptionTarget on a pod that it
+# deletes after its hook.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -56,21 +57,17 @@ spec:
   - expression: >-
       variables.metadata.all(side, side.all(field, field == 'managedFields' || variables.metadata[0][?field] == variables.metadata[1][?field])) &&
       variables.status.all(side, side.all(field, field == 'conditions' || variables.status[0][?field] == variables.status[1][?field])) &&
-      {{- if $preempts }}
       (
         object.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget' || one.status != 'True') ==
           oldObject.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget')
         {{- if $unready }} ||{{ end }}
-      {{- end }}
       {{- if $unready }}
       object.status.?conditions.orValue([]).filter(one, one.type != 'Ready' || one.status != 'False') ==
         oldObject.status.?conditions.orValue([]).filter(one, one.type != 'Ready')
       {{- end }}
-      {{- if $preempts }}
       )
-      {{- end }}
     reason: Forbidden
-    message: drydock-controller may only set a pod's condition {{ if $unready }}Ready to False{{ end }}{{ if and $unready $preempts }}, or {{ end }}{{ if $preempts }}DisruptionTarget to True{{ end }}
+    message: drydock-controller may only set a pod's condition {{ if $unready }}Ready to False, or {{ end }}DisruptionTarget to True
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

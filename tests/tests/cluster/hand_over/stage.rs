@@ -62,12 +62,6 @@ impl Stage {
         false
     }
 
-    /// There is only one replica.
-    #[expect(clippy::unused_self, reason = "as on the simulator's stage")]
-    pub(crate) fn passed_by(&self, _pod: &str) -> Option<u64> {
-        None
-    }
-
     /// The JSON of the report on a namespace.
     pub(crate) async fn report(&self, namespace: &str) -> Result<Value> {
         report(&self.plugin, namespace).await

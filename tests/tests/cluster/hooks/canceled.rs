@@ -25,7 +25,7 @@ async fn after_a_cancel_a_member_stays_unless_its_job_has_left_it_unready() -> R
     for end in ["ready", "unready", "unhooked"] {
         let mut app = App::new(&cluster, cluster.scope(&format!("canceled-{end}")).await?).await?;
         let member = app.deploy(members(1)).await?.remove(0);
-        app.protect(pdb(DB, "maxUnavailable", 1), 1).await?;
+        let budget = app.protect(pdb(DB, "maxUnavailable", 1), 1).await?;
         let hook = app.install_job("nobody", json!({})).await?;
         let drain = app.create(maintenance(&app.name, &[&app.node("a")])).await?;
         let runner = app.runner().await?;
@@ -48,6 +48,10 @@ async fn after_a_cancel_a_member_stays_unless_its_job_has_left_it_unready() -> R
             .await?;
         } else {
             is_spared(&app, &member).await?;
+        }
+        if end == "ready" {
+            app.until(&budget, |it| it["status"]["disruptionsAllowed"] == 1)
+                .await?;
         }
         app.remove().await?;
     }

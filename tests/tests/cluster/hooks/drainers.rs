@@ -64,7 +64,9 @@ async fn while_a_member_hands_over_its_disruption_is_not_given_to_another() -> R
     .await?;
     let rejection = answer.expect(429)?;
     ensure!(
-        rejection.to_string().contains("whose hook has started"),
+        rejection
+            .to_string()
+            .contains("would violate the pod's disruption budget"),
         "{rejection}"
     );
     app.end(&runner, "Succeeded").await?;

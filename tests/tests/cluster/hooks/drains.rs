@@ -125,7 +125,7 @@ async fn an_earlier_hook_keeps_the_order_of_a_later_one_or_both_say_that_it_cann
 }
 
 #[tokio::test]
-async fn every_pod_under_a_notice_taint_gets_its_job_without_a_replacement_a_slot_or_a_disruption()
+async fn under_a_notice_taint_a_job_needs_no_replacement_or_slot_and_the_first_needs_no_disruption()
 -> Result<()> {
     const SPOT: &str = "example.com/spot";
     let cluster = Cluster::exclusive().await?;
@@ -133,32 +133,44 @@ async fn every_pod_under_a_notice_taint_gets_its_job_without_a_replacement_a_slo
         cluster
             .restart_controller(&[&format!("--notice-taints={SPOT}")])
             .await?;
-        let mut app = App::new(&cluster, cluster.scope("hook-notice").await?).await?;
-        let toleration =
-            json!({"key": SPOT, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 20});
-        let workload = deployment(DB, 2).annotation(SURGE, "true");
-        let pods = app
-            .deploy(workload.pod_spec(json!({"tolerations": [toleration]})))
+        for (scope, has_pdb, jobs) in [("hook-notice", false, 2), ("hook-notice-pdb", true, 1)] {
+            let mut app = App::new(&cluster, cluster.scope(scope).await?).await?;
+            let toleration =
+                json!({"key": SPOT, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 20});
+            let workload = deployment(DB, 2).annotation(SURGE, "true");
+            let pods = app
+                .deploy(workload.pod_spec(json!({"tolerations": [toleration]})))
+                .await?;
+            app.patch(
+                &app.path("Deployment", DB),
+                json!({"spec": {"minReadySeconds": 300}}),
+            )
             .await?;
-        app.patch(
-            &app.path("Deployment", DB),
-            json!({"spec": {"minReadySeconds": 300}}),
-        )
-        .await?;
-        app.protect(crate::fixture::pdb(DB, "minAvailable", 9), 2).await?;
-        app.install_job("nobody", json!({})).await?;
-        let taints = json!([Scope::taints()[0], {"key": SPOT, "effect": "NoExecute"}]);
-        app.patch(
-            &app.path("Node", &app.node("a")),
-            json!({"spec": {"taints": taints}}),
-        )
-        .await?;
-        let are_two = |jobs: &Value| jobs["items"].as_array().is_some_and(|all| all.len() == 2);
-        app.until(&app.path("Job", ""), are_two).await?;
-        for pod in &pods {
-            app.stays(pod).await?;
+            if has_pdb {
+                app.protect(crate::fixture::pdb(DB, "minAvailable", 9), 2).await?;
+            }
+            app.install_job("nobody", json!({})).await?;
+            let taints = json!([Scope::taints()[0], {"key": SPOT, "effect": "NoExecute"}]);
+            app.patch(
+                &app.path("Node", &app.node("a")),
+                json!({"spec": {"taints": taints}}),
+            )
+            .await?;
+            if has_pdb {
+                app.shows(
+                    &app.path("EvictionRequest", ""),
+                    "The hook starts when PodDisruptionBudget",
+                )
+                .await?;
+            }
+            let have_started = |list: &Value| list["items"].as_array().is_some_and(|all| all.len() == jobs);
+            app.until(&app.path("Job", ""), have_started).await?;
+            for pod in &pods {
+                app.stays(pod).await?;
+            }
+            app.remove().await?;
         }
-        app.remove().await
+        anyhow::Ok(())
     };
     let result = Box::pin(tested).await;
     cluster.drydock.stop_part(Part::Controller).await?;

@@ -2,6 +2,7 @@
 //! creates each hook.
 
 mod app;
+mod budgets;
 mod canceled;
 mod changes;
 mod crashes;

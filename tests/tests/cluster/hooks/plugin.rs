@@ -9,7 +9,7 @@ use crate::fixture::{Cluster, TIMEOUT, name, text};
 use crate::plugin::Plugin;
 
 /// Waits until the command prints these words, whatever its exit code. Text is compared without its line breaks.
-async fn shows(plugin: &Plugin, line: &str, words: &str) -> Result<()> {
+pub(super) async fn shows(plugin: &Plugin, line: &str, words: &str) -> Result<()> {
     eventually(&format!("{words:?} from {line}"), TIMEOUT, async || {
         let output = plugin.command(line).output().await?;
         let printed = String::from_utf8([output.stdout, output.stderr].concat())?;

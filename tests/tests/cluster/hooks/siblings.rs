@@ -40,8 +40,6 @@ async fn a_leader_does_not_hand_over_while_two_followers_use_up_its_pdb() -> Res
     app.install_job("nobody", json!({"podSelector": leader})).await?;
     // No replacement starts before two members are gone.
     app.set_unschedulable(&app.node("b"), true).await?;
-    let hooks = format!("{}?watch=true&timeoutSeconds=120", app.path("EvictionHook", ""));
-    let mut changes = app.caller.watch(&hooks).await?;
     let make_room = async {
         let has_two = |list: &Value| list.to_string().matches("\"Unschedulable\"").count() >= 2;
         app.until(&app.path("Pod", ""), has_two).await?;
@@ -51,14 +49,6 @@ async fn a_leader_does_not_hand_over_while_two_followers_use_up_its_pdb() -> Res
         Box::pin(drain_with_jobs(&cluster, &app, 1, pods.first())),
         make_room
     )?;
-    // On a slow machine, both followers are gone before there is a slot. The wait for them shows in any case.
-    let mut first_slot = Value::Null;
-    while first_slot.is_null()
-        && let Some(event) = changes.next().await?
-    {
-        first_slot = event["object"]["status"]["slots"][0].clone();
-    }
-    assert_eq!(first_slot["phase"], "Pending");
     assert_eq!(app.evictions(&pods, 3).await?.len(), 3);
     app.remove().await
 }

@@ -134,7 +134,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
         &["- --daemonset-gate", "Ready to False"],
     ),
-    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["/admit/", "DisruptionTarget to True"]),
+    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["/admit/"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{surge: {argoRollouts: false}}", &[], &["- --surge-argo-rollouts"]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),

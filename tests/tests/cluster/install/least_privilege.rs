@@ -21,7 +21,11 @@ const UIDS: u16 = 0x4a51;
 const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Rights that the log of this host cannot show, and why they are granted. Written `VERB GROUP/RESOURCE`.
-const UNSEEN: [(&str, &str); 24] = [
+const UNSEEN: [(&str, &str); 25] = [
+    (
+        "patch policy/poddisruptionbudgets/status",
+        "only before a hook's call or Job",
+    ),
     ("get /persistentvolumes", "only for Drydock's own pods"),
     (
         "create coordination.k8s.io/evictionrequests",

@@ -33,8 +33,8 @@ pub(super) struct Facts {
     /// The names of the tasks' pods, and whether a hook protects them.
     pub(super) tasks: BTreeMap<String, bool>,
     pub(super) scales: Vec<(&'static str, Instant, usize)>,
-    /// How often each app was deployed.
-    pub(super) deploys: BTreeMap<&'static str, usize>,
+    /// When each app was deployed.
+    pub(super) deploys: BTreeMap<&'static str, Vec<Instant>>,
     pub(super) quotas: Vec<Period>,
     pub(super) findings: Findings,
 }
@@ -140,7 +140,7 @@ impl Facts {
 
     /// Whether the pod is older than the last deploy of its app.
     pub(super) fn is_outdated(&self, app: &App, pod: &Value) -> bool {
-        let version = self.deploys.get(app.name).map(ToString::to_string);
+        let version = self.deploys.get(app.name).map(|all| all.len().to_string());
         pod["metadata"]["labels"][DEPLOYED].as_str() != version.as_deref()
     }
 

@@ -242,8 +242,13 @@ impl<'a> Narrator<'a> {
                 }
             }
             Act::Deploy { app } => {
-                *self.facts.borrow_mut().deploys.entry(app).or_default() += 1;
-                let version = self.facts.borrow().deploys[app].to_string();
+                self.facts
+                    .borrow_mut()
+                    .deploys
+                    .entry(app)
+                    .or_default()
+                    .push(Instant::now());
+                let version = self.facts.borrow().deploys[app].len().to_string();
                 self.patch_app(
                     app,
                     json!({"spec": {"template": json!({}).label(DEPLOYED, &version)}}),

@@ -206,6 +206,13 @@ impl<'a> Look<'a> {
         if reason_of(self.request) == "HookFailed" && self.budget_blocks() {
             return None;
         }
+        // The named stories check that a stalled update ends this wait.
+        let is_outdated = |other: &&Value| serves(other) && self.facts.is_outdated(self.app, other);
+        if self.siblings.iter().any(is_outdated)
+            && self.request.to_string().contains("when the rolling update")
+        {
+            return None;
+        }
         if !hook.never_succeeds() && self.trial.has_been_ready(self.pod) {
             return Some(Bound(
                 Rule::NoIdleWait,

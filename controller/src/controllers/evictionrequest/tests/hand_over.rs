@@ -1,11 +1,7 @@
 //! Tests how a *hand-over*, an EvictionHook's HTTP call or Job, affects evictions.
 //!
-//! A hand-over reserves one of the disruptions that the pod's PDB allows. If it makes the pod unready, the pod may be deleted
-//! directly, provided that the PDB would have allowed the eviction of the ready pod.
-
-use std::sync::OnceLock;
-
-use futures_util::FutureExt as _;
+//! A hand-over takes one of the disruptions that the pod's PDB allows. If the PDB then rejects the eviction, the pod may be
+//! deleted directly, provided that the PDB would have allowed the eviction without the hand-over.
 
 use super::*;
 use crate::fixtures::obstacles::Obstacle;
@@ -73,98 +69,73 @@ async fn a_retry_does_not_evict_a_pod_that_has_finished_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_pod_without_a_hook_leaves_the_disruption_to_a_hand_over_that_moves_on() {
-    let hook = drydock_client::evictionhook::interceptor_name("db");
-    let escalated = json!({"spec": {"requesters": [{"name": "a.example.com", "ignoreBudgetsAfter": "1970-01-01T00:00:00Z"}]}});
-    // The PDB selects the pods `web`, `leader` and `third`. Each row has the active interceptor of `leader`, how many pods the
-    // PDB requires, a patch for the request of `web`, and whether the eviction of `web` waits.
-    for (active, desired, change, waits) in [
-        (hook.as_str(), 2, &json!({}), true),
-        (IMPERATIVE_EVICTION, 2, &json!({}), true),
-        (hook.as_str(), 1, &json!({}), false),
-        ("other.example.com", 2, &json!({}), false),
-        (hook.as_str(), 2, &escalated, false),
+async fn a_ready_pod_that_its_pdb_lists_is_deleted_only_if_enough_others_are_healthy() {
+    let time = "1970-01-01T00:00:00Z";
+    let denial = fixtures::failure(403, "Forbidden", "a webhook denied the request", json!({}));
+    // The PDB requires one pod. Each row has its entries, a patch for the pod `peer`, and the response to the eviction.
+    for (entries, peer, response, is_deleted) in [
+        (json!({"web": time}), json!({}), blocked_by_budget(), true),
+        (json!({"web": time}), json!({}), denial, false),
+        (json!({}), json!({}), blocked_by_budget(), false),
+        (
+            json!({"web": time, "peer": time}),
+            json!({}),
+            blocked_by_budget(),
+            false,
+        ),
+        (
+            json!({"web": time}),
+            json!({"status": {"conditions": []}}),
+            blocked_by_budget(),
+            false,
+        ),
+        (
+            json!({"web": time}),
+            json!({"metadata": {"deletionTimestamp": time}}),
+            blocked_by_budget(),
+            false,
+        ),
     ] {
-        let members = ["web", "leader", "third"]
-            .into_iter()
-            .zip(1..)
-            .map(|(name, number)| {
-                let mut member = pod();
-                member.metadata.name = Some(name.to_owned());
-                member.metadata.uid = Some(format!("uid-{number}"));
-                member
-            });
-        let (mut budget, mut own) = (budget("web", 3 - desired), request(&json!({})));
-        budget["status"]["desiredHealthy"] = json!(desired);
-        merge(&mut own, change);
-        let scenario =
-            Scenario::new(&json!({}), members.collect(), vec![budget], accepted()).with_request(&own);
-        let stores = &scenario.controller.context.stores;
-        stores.hooks.put(typed(json!({
-            "metadata": {"name": "db", "namespace": "shop"},
-            "spec": {"podSelector": {"matchLabels": {"role": "leader"}}, "http": {"port": "80"}},
-            "status": {"slots": [{"pod": "leader", "uid": "uid-2", "phase": "Running"}]},
-        })));
-        let turn = json!({"name": active, "activationTime": "1970-01-01T00:00:00Z"});
-        let mut theirs = request(&json!({"activeInterceptors": [active], "interceptors": [turn]}));
-        theirs["metadata"]["name"] = json!("uid-2");
-        stores.requests.put(cached(&theirs));
-        let is_evicted = || {
-            scenario
-                .calls()
-                .iter()
-                .any(|call| call == "POST eviction" || call == "DELETE web")
-        };
-
-        scenario.reconcile().await;
-        scenario.reconcile().await;
-        assert_eq!(is_evicted(), !waits, "{active} {desired} {change}");
-        let conditions = scenario.stored()["status"]["conditions"].to_string();
-        assert_eq!(conditions.contains("taken by pod leader"), waits, "{conditions}");
-        stores.hooks.delete("shop", "db");
-        scenario.reconcile().await;
-        assert!(is_evicted());
+        let case = format!("{entries} {peer} {}", response.0);
+        let mut budget = budget("web", 0);
+        let status =
+            json!({"currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 2, "disruptedPods": entries});
+        merge(&mut budget, &json!({"status": status}));
+        let mut other = json!({"metadata": {"name": "peer"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        merge(&mut other, &peer);
+        let slot = json!({"pod": "web", "uid": "uid-1", "phase": "Evicting", "handOverTime": time});
+        let stores = empty_stores();
+        stores.hooks.put(typed(
+            json!({"metadata": {"name": "web", "namespace": "shop"}, "status": {"slots": [slot]}}),
+        ));
+        let (clients, received) = api_double(move |call| match call.last_segment() {
+            "eviction" => response.clone(),
+            "poddisruptionbudgets" => (200, json!({"metadata": {}, "items": [budget]})),
+            "pods" => (200, json!({"metadata": {}, "items": [other]})),
+            _ => accepted(),
+        });
+        let writer = RequestWriter::new(context(stores, clients, &clock_at(0)));
+        let known = crate::controllers::evictionrequest::budget::KnownBudgets::default();
+        let outcome = writer.evict(&cached(&request(&evicting())), &pod(), known).await;
+        assert_eq!(outcome == EvictionOutcome::Accepted, is_deleted, "{case}");
+        let options = json!({"preconditions": {"uid": "uid-1"}});
+        assert_eq!(
+            fixtures::deletions(&received),
+            Vec::from_iter(is_deleted.then_some(options)),
+            "{case}"
+        );
+        let is_marked = |call: &fixtures::ReceivedRequest| call.body.to_string().contains("DisruptionTarget");
+        assert_eq!(
+            received.lock().unwrap().iter().any(is_marked),
+            is_deleted,
+            "{case}"
+        );
     }
-}
-
-/// The PDB can spare one pod besides `leader`, whose hand-over has begun. While the eviction of `web` is in flight, `third` must
-/// not get that disruption.
-#[tokio::test]
-async fn slow_eviction_keeps_its_disruption_from_other_pods() {
-    let mut third = pod();
-    third.metadata.name = Some("third".to_owned());
-    third.metadata.uid = Some("uid-3".to_owned());
-    let replica = Arc::new(OnceLock::<(Arc<LastChecks>, Arc<Context>)>::new());
-    let may_go = {
-        let (replica, third) = (Arc::clone(&replica), Arc::new(third.clone()));
-        move || {
-            let ((checks, context), request) = (replica.get().unwrap(), EvictionRequest::default());
-            let checked = checks.check(context, Evictor::Controller, &request, &third);
-            checked.now_or_never().unwrap().is_ok()
-        }
-    };
-    let (probe, (sender, meanwhile)) = (may_go.clone(), std::sync::mpsc::sync_channel(1));
-    let scenario = Scenario::with(&evicting(), vec![pod(), third], Vec::new(), move |clock| {
-        clock.advance(Duration::from_secs(20));
-        sender.try_send(probe()).unwrap();
-        blocked_by_budget()
-    });
-    let Controller {
-        last_checks, context, ..
-    } = &scenario.controller;
-    replica.get_or_init(|| (Arc::clone(last_checks), Arc::clone(context)));
-    Obstacle::PdbReservation.arrange(&context.stores, IMPERATIVE_EVICTION, scenario.clock.now());
-
-    scenario.reconcile().await;
-    assert_eq!(meanwhile.try_recv(), Ok(false));
-    assert!(!may_go(), "the cache may lag behind the response");
-    scenario.clock.advance(Duration::from_secs(4));
-    assert!(may_go());
 }
 
 #[tokio::test]
 async fn every_last_check_can_keep_a_pod() {
-    for (obstacle, expected) in Obstacle::ALL.into_iter().zip([true, false, false, false]) {
+    for (obstacle, expected) in Obstacle::ALL.into_iter().zip([true, false, false]) {
         let in_api = json!({"metadata": {"uid": "uid-1"}});
         let scenario = Scenario::with_pod_in_api(&json!({}), vec![pod()], Vec::new(), in_api, |_| accepted());
         let stores = &scenario.controller.context.stores;

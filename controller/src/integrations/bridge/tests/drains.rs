@@ -564,87 +564,8 @@ pub(super) fn hook(action: &str, phase: &str, holder: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_keeps_its_disruption_from_evictions_on_any_node() {
-    let (pass, notice) = (
-        "no_interceptors",
-        tainted("aws-node-termination-handler/spot-itn", ""),
-    );
-    // The PDB has four pods, and `web-2` has a slot in the hook. `expected` has the outcomes of evicting `web` and then `web-3`.
-    for (action, phase, desired, node_patch, expected) in [
-        ("http", "Running", 3, json!({}), ["claimed", "claimed"]),
-        ("http", "Evicting", 3, cordoned(), ["claimed", "claimed"]),
-        ("http", "Running", 2, json!({}), [pass, "claimed"]),
-        ("http", "Running", 1, json!({}), [pass, pass]),
-        ("http", "Replacing", 3, json!({}), [pass, pass]),
-        ("wait", "Running", 3, json!({}), [pass, pass]),
-        ("http", "Running", 3, notice, [pass, pass]),
-    ] {
-        let stores = stores(&replica("StatefulSet", 1, "one"), None);
-        for number in 2..=4 {
-            stores.pods.put(pod(&replica("StatefulSet", number, "one")));
-        }
-        stores.budgets.put(typed(budget(4, desired)));
-        stores.hooks.put(typed(hook(action, phase, "uid-2")));
-        let (bridge, _, _) = on_node(stores, &node_patch);
-        let first = outcome(&bridge, &json!({})).await;
-        let second = outcome(&bridge, &json!({"name": "web-3"})).await;
-        assert_eq!(
-            [first, second],
-            expected,
-            "{action} {phase} {desired} {node_patch}"
-        );
-        assert_eq!(outcome(&bridge, &json!({"name": "web-2"})).await, pass);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_eviction_by_the_controller_takes_the_spare_disruption_from_the_bridge() {
-    let evicting = json!({"activeInterceptors": ["imperative-eviction.k8s.io"]});
-    // If the pod with the slot has no request, its PDB reservation blocks the bridge, but not the controller.
-    for theirs in [
-        Some(json!({"metadata": {"name": "uid-2"}, "status": evicting})),
-        None,
-    ] {
-        let stores = stores(&replica("StatefulSet", 1, "one"), theirs.as_ref().map(request));
-        for number in 2..=4 {
-            stores.pods.put(pod(&replica("StatefulSet", number, "one")));
-        }
-        stores.budgets.put(typed(budget(4, 2)));
-        stores.hooks.put(typed(hook("http", "Running", "uid-2")));
-        let (bridge, _, _) = on_node(stores, &json!({}));
-        let (request, evicted) = (typed(json!({})), Arc::new(pod(&replica("StatefulSet", 3, "one"))));
-        let checked = bridge
-            .last_checks
-            .check(&bridge.context, Evictor::Controller, &request, &evicted);
-        assert_eq!(checked.await, Ok(()));
-        assert_eq!(outcome(&bridge, &json!({})).await, "claimed", "{theirs:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_cache_is_not_trusted_to_show_that_a_replica_is_unready() {
-    let ready = replica("StatefulSet", 1, "one");
-    let unready = all(&[&ready, &json!({"status": {"conditions": []}})]);
-    for (latest, expected) in [(ready, "claimed"), (unready.clone(), "no_interceptors")] {
-        let stores = stores(&unready, None);
-        stores.pods.put(pod(&replica("StatefulSet", 2, "one")));
-        stores.budgets.put(typed(budget(2, 1)));
-        stores.hooks.put(typed(hook("http", "Running", "uid-2")));
-        let latest = all(&[&json!({"metadata": {"namespace": "shop"}}), &latest]);
-        let (bridge, _, _) = bridge(stores, move |request| match request.last_segment() {
-            "web" => (200, latest.clone()),
-            _ => answers(request),
-        });
-        assert_eq!(outcome(&bridge, &json!({})).await, expected);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn every_last_check_can_keep_a_pod() {
-    for (obstacle, expected) in Obstacle::ALL
-        .into_iter()
-        .zip(["done", "waiting", "claimed", "waiting"])
-    {
+    for (obstacle, expected) in Obstacle::ALL.into_iter().zip(["done", "waiting", "waiting"]) {
         let mut web = replica("StatefulSet", 1, "one");
         web["metadata"]["namespace"] = json!("shop");
         let stores = stores(&web, None);
@@ -690,6 +611,20 @@ async fn once_an_attempt_has_passed_at_the_deadline_the_controller_evicts_a_pod_
         );
         assert_eq!(found, expected, "{is_ready} {second} {caller}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_the_deadline_the_controller_evicts_a_ready_pod_whose_hook_has_taken_its_disruption() {
+    let (bridge, received, clock) = at_hook(true, &json!({"handOverTime": at(0)}));
+    let mut listing = budget(2, 1);
+    merge(
+        &mut listing,
+        &json!({"spec": {"selector": {"matchLabels": null}}, "status": {"disruptedPods": {"web": at(0)}}}),
+    );
+    bridge.context.stores.budgets.put(typed(listing));
+    clock.set(at(810));
+    assert_eq!(outcome(&bridge, &json!({})).await, "deadline");
+    assert_eq!(written(&received).unwrap().deadline, Some(at(810)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ use drydock_drain::nodes::AUTOSCALER_TAINT;
 
 use super::drains::{KARPENTER, all, at, cordoned, cordoned_by, node, replica, surging, tainted};
 use super::*;
+use crate::last_checks::EvictionBlocker;
 
 fn scene(node_patch: &Value, other: &Value, request: Option<Value>) -> Stores {
     let spec = json!({"spec": {"nodeSelector": {"kubernetes.io/hostname": "one"}, "terminationGracePeriodSeconds": 300}});

@@ -125,12 +125,20 @@ impl<'a> HookRound<'a> {
         };
         self.wake_at(Some(deadline));
         if let EvictionState::Active(member) = state {
-            if is_absent {
-                self.decision.effects.push((slot.uid.clone(), Effect::StartJob));
-            }
             self.wait(member, reason, message, Some(deadline));
+            if is_absent {
+                self.act_unless_refused(member, Effect::StartJob);
+            }
         }
         Some(slot)
+    }
+
+    /// Continues the call or creates the Job of a stored slot. After a restart, the pod may have to take its disruption again.
+    fn act_unless_refused(&mut self, member: &HookPod, effect: Effect) {
+        match member.request.refusal.clone() {
+            Some((reason, message)) => self.wait(member, reason, message, None),
+            None => self.decision.effects.push((member.uid.clone(), effect)),
+        }
     }
 
     /// Keeps the slot waiting while the controller lacks the permission to read the Job.
@@ -233,8 +241,8 @@ impl<'a> HookRound<'a> {
         }
         self.wake_at(Some(deadline));
         if let EvictionState::Active(member) = state {
-            self.decision.effects.push((slot.uid.clone(), Effect::Post));
             self.wait(member, None, format!("{}{answer}", slot.message), Some(deadline));
+            self.act_unless_refused(member, Effect::Post);
         }
         Some(slot)
     }

@@ -20,7 +20,7 @@ use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::surge::DEFAULT_TIMEOUT;
 use jiff::{SignedDuration, Timestamp};
 
-use super::budgets::{PdbReservations, pdb_reservations_of};
+use super::budgets::PdbReservations;
 use super::{HookRound, NOT_SELECTED, after, attempt};
 use crate::interceptors::hooks::model::{HookPod, HookStage, MemberHealth};
 use crate::last_checks::{EvictionBlocked, EvictionBlocker};
@@ -43,7 +43,7 @@ enum SlotBlocker<'a> {
     Slot(String, Option<Timestamp>),
     /// A pre-eviction check has stopped the action, for example because an earlier `wait` hook is waiting for the pod again.
     LastCheck(EvictionBlocked),
-    Budget(Reason, String),
+    Budget(Option<Reason>, String),
 }
 
 /// What `admit` keeps track of while it goes through the queue of pods that need a slot.
@@ -70,7 +70,6 @@ impl<'a> HookRound<'a> {
             let ordinal = Reverse((one.name.len(), &one.name));
             (
                 !deadlocked_queued.contains(one.uid.as_str()),
-                !self.reserved.contains_key(&one.uid),
                 one.rank,
                 &one.zone,
                 since,
@@ -79,18 +78,11 @@ impl<'a> HookRound<'a> {
         });
         let mut admission = SlotAdmission {
             group: self.count_group(&deadlocked_with_slot),
-            pdb_reservations: PdbReservations::default(),
+            pdb_reservations: self.pdb_reservations(),
             not_yet_active,
             passed_over: Vec::new(),
             is_replacing: self.is_replacing(),
         };
-        admission.pdb_reservations.add(
-            self.view
-                .pdb_reservations
-                .iter()
-                .cloned()
-                .chain(self.own_pdb_reservations()),
-        );
         for (member, since) in queue {
             let limit = self.slot_wait_deadline(&admission, member, since);
             if self.skips_queue(member) || limit.is_some_and(|at| !self.is_future(at)) {
@@ -319,9 +311,8 @@ impl<'a> HookRound<'a> {
             return None;
         }
         let goes_first = |other: &HookPod| other.rank < member.rank;
-        let has_reservation = admission.pdb_reservations.includes(member);
         for &(other, lacks_budget) in &admission.passed_over {
-            let waits_for_member = lacks_budget && has_reservation;
+            let waits_for_member = lacks_budget && member.holds_disruption;
             if goes_first(other) && !waits_for_member {
                 return Some(SlotBlocker::Order(other));
             }
@@ -362,7 +353,7 @@ impl<'a> HookRound<'a> {
         if matches!(&blocker, SlotBlocker::LastCheck(check) if check.cause == EvictionBlocker::RollingUpdate)
         {
             admission.group.take(&member.as_group_member(), "goes next");
-            admission.pdb_reservations.add(pdb_reservations_of(member));
+            admission.pdb_reservations.add(member);
         }
         let until = if let SlotBlocker::Slot(_, limit) = blocker {
             limit
@@ -386,7 +377,7 @@ impl<'a> HookRound<'a> {
                 format!("Waiting for a slot in the hook's group: {cause}."),
                 None,
             ),
-            SlotBlocker::Budget(reason, message) => (Some(reason), message, None),
+            SlotBlocker::Budget(reason, message) => (reason, message, None),
         };
         self.decision.waiting += 1;
         self.wake_at(changes_at);
@@ -396,23 +387,13 @@ impl<'a> HookRound<'a> {
     }
 
     fn grant(&mut self, admission: &mut SlotAdmission<'a>, member: &'a HookPod) {
-        let need = self.required_disruptions(member, &admission.pdb_reservations);
         // Count the slot even if the hook's CEL expressions are not yet evaluated for this pod. Otherwise later pods would be
         // evaluated too, although no slot is left for them.
         admission.group.take(&member.as_group_member(), "has a slot");
-        admission.pdb_reservations.add(pdb_reservations_of(member));
+        admission.pdb_reservations.add(member);
         let slot = self.new_slot(&admission.group, member);
-        let started = match need {
-            Some(_) => self.reserve_or_start(slot, member),
-            None => self.start(slot, member),
-        };
-        match started {
-            Some(slot) => {
-                self.decision
-                    .required_disruptions
-                    .extend(need.filter(|_| attempt::is_acting(&slot)));
-                self.decision.slots.push(slot);
-            }
+        match self.start(slot, member) {
+            Some(slot) => self.decision.slots.push(slot),
             None => admission.passed_over.push((member, false)),
         }
     }

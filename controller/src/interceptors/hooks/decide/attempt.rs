@@ -16,7 +16,7 @@ use super::budgets::PdbReservations;
 use super::{HookRound, NOT_APPLICABLE, NOT_SELECTED, after};
 use crate::interceptors::hooks::job;
 use crate::interceptors::hooks::model::{
-    AttemptEvent, Effect, HookEvaluation, HookPod, HookStage, MemberHealth, is_reserved,
+    AttemptEvent, Effect, HookEvaluation, HookPod, HookStage, MemberHealth,
 };
 use crate::runtime::backoff::backoff;
 use crate::runtime::conditions::whole_seconds;
@@ -71,8 +71,7 @@ pub(super) fn since(slot: &Slot) -> Timestamp {
 }
 
 impl<'a> HookRound<'a> {
-    /// Advances one stored slot. Returns the updated slot, or `None` if the slot is freed. Also returns `None` if the pod is
-    /// active and its slot is only reserved (`is_reserved`): `admit` then decides whether the pod keeps that slot.
+    /// Advances one stored slot. Returns the updated slot, or `None` if the slot is freed.
     pub(super) fn advance(&mut self, slot: Slot) -> Option<Slot> {
         let state = self.eviction_state(&slot);
         if !state.needs_hook() {
@@ -125,10 +124,6 @@ impl<'a> HookRound<'a> {
         match state {
             EvictionState::Active(member) if allows_eviction(&slot) => {
                 self.complete(member, slot.message.clone());
-            }
-            EvictionState::Active(_) if is_reserved(&slot) => {
-                self.reserved.insert(slot.uid.clone(), slot);
-                return None;
             }
             EvictionState::Active(member) => return Some(self.resume(slot, member)),
             EvictionState::Paused => {}
@@ -202,16 +197,11 @@ impl<'a> HookRound<'a> {
         }
         if let Some((reason, pdb_message)) = self.pdb_blocker(member, &PdbReservations::default()) {
             let reason = if slot.phase == Phase::Failed {
-                Reason::HookFailed
+                Some(Reason::HookFailed)
             } else {
                 reason
             };
-            self.wait(
-                member,
-                Some(reason),
-                format!("{pdb_message} {}", slot.message),
-                None,
-            );
+            self.wait(member, reason, format!("{pdb_message} {}", slot.message), None);
             return slot;
         }
         self.start(slot.clone(), member).unwrap_or(slot)

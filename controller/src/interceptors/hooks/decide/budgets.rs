@@ -2,68 +2,46 @@
 //! the pod out of service, and the PDB would then keep the pod from being evicted. Only pods that need a slot are delayed, and
 //! `waits_for_budget` has further exceptions.
 //!
-//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`PdbReservation`)
-//! of one disruption. If the action is an HTTP call or a Job, the namespace's other hooks count that reservation too. A *slot* is
-//! a pod's entry in the hook's status.
+//! This decision reads the cached PDB. The reconciler then [takes the disruption](crate::interceptors::hooks::disruption) for
+//! each call or Job that the decision starts, and decides again if the PDB refuses. Until the cache shows that, and for a `wait`
+//! action, the hook's own pods respect each other's *reservations*. A *slot* is a pod's entry in the hook's status.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::calls_or_runs_job;
 
 use super::HookRound;
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::interceptors::hooks::model::{HookPod, MemberHealth, PdbReservation, RequiredDisruptions};
+use crate::interceptors::hooks::model::{HookPod, MemberHealth, PdbBlocker};
 
-/// The UIDs of the pods that have reserved a disruption, by the name of the PDB.
+/// How many disruptions the hook's pods will use that the cached PDB still allows, by the name of the PDB.
 #[derive(Default)]
-pub(super) struct PdbReservations(HashMap<String, HashSet<String>>);
+pub(super) struct PdbReservations(HashMap<String, usize>);
 
 impl PdbReservations {
-    pub(super) fn add(&mut self, reservations: impl IntoIterator<Item = PdbReservation>) {
-        for PdbReservation { budget, pod } in reservations {
-            self.0.entry(budget).or_default().insert(pod);
+    /// Counts a pod that has a slot. An unready pod needs no disruption. Nor does a pod that will be surged (replaced before its
+    /// eviction), since its ready replacement adds an allowed disruption.
+    pub(super) fn add(&mut self, member: &HookPod) {
+        if member.health == MemberHealth::Ready && !member.request.will_surge {
+            for budget in &member.budgets {
+                *self.0.entry(budget.name.clone()).or_default() += 1;
+            }
         }
     }
-
-    pub(super) fn includes(&self, member: &HookPod) -> bool {
-        let mut reserved = member
-            .budgets
-            .iter()
-            .filter_map(|budget| self.0.get(&budget.name));
-        reserved.any(|pods| pods.contains(&member.uid))
-    }
-
-    /// How many of the PDB's disruptions the pod must leave to other pods. Zero if the pod already has a reservation of its own.
-    fn ahead_of(&self, member: &HookPod, budget: &str) -> usize {
-        if self.includes(member) {
-            return 0;
-        }
-        self.0.get(budget).map_or(0, HashSet::len)
-    }
-}
-
-/// The PDB reservations that a pod holds while it has a slot. An unready pod needs none. Nor does a pod that will be surged
-/// (replaced before its eviction), since its ready replacement adds an allowed disruption.
-pub(super) fn pdb_reservations_of(member: &HookPod) -> Vec<PdbReservation> {
-    if member.health != MemberHealth::Ready || member.request.will_surge {
-        return Vec::new();
-    }
-    let reservations = member.budgets.iter().map(|budget| PdbReservation {
-        budget: budget.name.clone(),
-        pod: member.uid.clone(),
-    });
-    reservations.collect()
 }
 
 impl HookRound<'_> {
-    /// The PDB reservations of the pods that have a slot of this hook.
-    pub(super) fn own_pdb_reservations(&self) -> Vec<PdbReservation> {
-        let with_slots = self.decision.slots.iter().filter_map(|slot| self.member(slot));
-        with_slots.flat_map(pdb_reservations_of).collect()
+    /// The reservations of the pods that have a slot.
+    pub(super) fn pdb_reservations(&self) -> PdbReservations {
+        let mut reservations = PdbReservations::default();
+        for member in self.decision.slots.iter().filter_map(|slot| self.member(slot)) {
+            reservations.add(member);
+        }
+        reservations
     }
 
-    /// Whether the pod's action depends on its PDB. It does not if a surge will add a ready pod, if the request's
+    /// Whether the pod's action waits for an allowed disruption. It does not if a surge will add a ready pod, if the request's
     /// `ignoreBudgetsAfter` has passed, or if the pod will be killed anyway, as by a node's shutdown.
     fn waits_for_budget(&self, member: &HookPod) -> bool {
         let request = &member.request;
@@ -71,56 +49,44 @@ impl HookRound<'_> {
         self.view.hook.spec.action_name().is_some() && !request.will_surge && !goes_regardless
     }
 
-    /// How many disruptions the PDB must allow for the pod's HTTP call or Job to start: one for this pod, plus the `reservations`
-    /// of other pods. `None` if the start does not depend on a PDB.
-    pub(super) fn required_disruptions(
-        &self,
-        member: &HookPod,
-        reservations: &PdbReservations,
-    ) -> Option<RequiredDisruptions> {
-        let reservation = pdb_reservations_of(member).pop()?;
-        (calls_or_runs_job(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| {
-            RequiredDisruptions {
-                disruptions: reservations.ahead_of(member, &reservation.budget) + 1,
-                reservation,
-            }
-        })
-    }
-
     /// Why the pod's PDB keeps the action from starting. Also blocks the HTTP call or Job for a DaemonSet pod whose request is
     /// not part of a drain, since Drydock itself evicts such a pod only in a drain.
     ///
     /// The `wait` action of a hook with a `group` waits for the PDB too. Otherwise the PDB could block the eviction after the
     /// wait has ended, and the pod could take on new work meanwhile.
-    pub(super) fn pdb_blocker(
-        &self,
-        member: &HookPod,
-        reservations: &PdbReservations,
-    ) -> Option<(Reason, String)> {
-        if !self.waits_for_budget(member) {
-            return None;
+    pub(super) fn pdb_blocker(&self, member: &HookPod, reservations: &PdbReservations) -> Option<PdbBlocker> {
+        if member.request.refusal.is_some() || !self.waits_for_budget(member) {
+            return member.request.refusal.clone();
         }
-        if member.request.awaits_drain && calls_or_runs_job(&self.view.hook.spec) {
+        let hands_over = calls_or_runs_job(&self.view.hook.spec);
+        if member.request.awaits_drain && hands_over {
             let message = "The hook starts when the node is being drained, since a DaemonSet's pod is evicted only then.";
-            return Some((Reason::DaemonSetPod, message.to_owned()));
+            return Some((Some(Reason::DaemonSetPod), message.to_owned()));
         }
         match member.budgets.as_slice() {
             [] => None,
-            [budget] => why_pdb_blocks(budget, reservations.ahead_of(member, &budget.name)),
+            [budget] => {
+                let reserved = reservations.0.get(&budget.name).copied().unwrap_or_default();
+                why_pdb_blocks(budget, reserved).or_else(|| {
+                    let message = "The hook starts when the rolling update has ended or stalled, since an update ignores \
+                                   the PodDisruptionBudget.";
+                    (hands_over && member.awaits_update).then(|| (None, message.to_owned()))
+                })
+            }
             [first, second, ..] => {
                 let message = format!(
                     "The hook starts when only one PodDisruptionBudget selects the pod, as the eviction API requires. \
                      {} and {} both do.",
                     first.name, second.name
                 );
-                Some((Reason::MultipleBudgets, message))
+                Some((Some(Reason::MultipleBudgets), message))
             }
         }
     }
 }
 
 /// Why the PDB allows no disruption beyond the `reserved` ones, which belong to other pods. `None` if it allows one more.
-fn why_pdb_blocks(budget: &Budget, reserved: usize) -> Option<(Reason, String)> {
+fn why_pdb_blocks(budget: &Budget, reserved: usize) -> Option<PdbBlocker> {
     let allowed = usize::try_from(budget.allowed_disruptions()).unwrap_or_default();
     let (reason, detail) = match &budget.sync_failure {
         Some(failure) => (
@@ -136,7 +102,7 @@ fn why_pdb_blocks(budget: &Budget, reserved: usize) -> Option<(Reason, String)> 
     };
     let name = &budget.name;
     Some((
-        reason,
+        Some(reason),
         format!("The hook starts when PodDisruptionBudget {name} allows a disruption.{detail}"),
     ))
 }

@@ -105,11 +105,7 @@ async fn no_slot_is_taken_if_the_pdb_has_closed_or_changed_since_it_was_cached()
     ] {
         let mut scene = Scene::new();
         scene.budget("pdb", 2, 1);
-        let current = patched(json!(*scene.stores.budgets.get("shop", "pdb").unwrap()), &change);
-        scene.serve(
-            "poddisruptionbudgets",
-            json!({"metadata": {}, "items": [current]}),
-        );
+        scene.change(PDB, &change);
         assert_eq!(starts(&mut scene, &json!({})).await, expected, "{change}");
         assert_eq!(
             slots(&scene.stored("db")).len(),

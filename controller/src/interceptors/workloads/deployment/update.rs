@@ -5,13 +5,11 @@
 
 use drydock_drain::surge::Deployment;
 use drydock_drain::times::is_far_future;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use crate::interceptors::workloads::model::{WorkloadPod, active};
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
-
-/// How long a rolling update may make no progress, beyond `minReadySeconds`, before it counts as stalled.
-const UPDATE_STALL: SignedDuration = SignedDuration::from_secs(30);
+use crate::interceptors::workloads::outdated::has_stalled;
 
 /// A ReplicaSet of the Deployment.
 #[derive(Debug, Clone, Copy)]
@@ -73,8 +71,7 @@ pub(super) fn source_replica_set<'a>(
     let is_stalled = has_steps
         || deployment.is_paused
         || progress.map_or(newest.failure.is_some(), |time| {
-            now.duration_since(time).as_secs()
-                >= UPDATE_STALL.as_secs() + i64::from(deployment.min_ready_seconds)
+            has_stalled(time, deployment.min_ready_seconds, now)
         });
     // If a surge has begun in a ReplicaSet, keep choosing that ReplicaSet while the rolling update is stalled. If it is the
     // newest ReplicaSet, keep it even if the update seems to progress, since the surge's own replacement looks like progress.

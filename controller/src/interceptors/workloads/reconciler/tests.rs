@@ -532,3 +532,62 @@ async fn a_later_hook_pauses_the_queue_unless_it_waits_for_a_pdb() {
         assert_eq!(workload.members[0].pauses_queue(), expected, "{reason}");
     }
 }
+
+/// The names of the pods that a rolling update may still delete, for a caller that has waited for so many seconds.
+fn outdated(objects: Value, change: &Value, waited: i64) -> String {
+    let cluster = cluster(objects, &[change]);
+    let pods = cluster.context.stores.pods.in_namespace("shop");
+    let mut names =
+        crate::interceptors::workloads::outdated::pods(&cluster, &pods, at(NOW - waited), at(NOW));
+    names.sort();
+    names.join(" ")
+}
+
+#[tokio::test]
+async fn a_stateful_set_deletes_old_pods_only_while_its_update_advances() {
+    let member = |revision: &str| {
+        let mut pod = pod_of_owner("StatefulSet", "db");
+        pod["metadata"]["labels"] = json!({"controller-revision-hash": revision});
+        pod
+    };
+    let objects = json!({
+        "statefulsets": {"db": {"spec": {"replicas": 3}, "status": {"replicas": 3, "updateRevision": "new"}}},
+        "pods": {"db-0": member("old"), "db-1": member("old"), "db-2": member("new")},
+    });
+    let strategy = |strategy| json!({"statefulsets": {"db": {"spec": {"updateStrategy": strategy}}}});
+    let starting = |second| json!({"pods": {"db-2": {"metadata": {"creationTimestamp": at(second)}, "status": {"conditions": []}}}});
+    for (change, expected) in [
+        (json!({}), "db-0 db-1"),
+        (strategy(json!({"type": "OnDelete"})), ""),
+        (strategy(json!({"rollingUpdate": {"partition": 1}})), "db-1"),
+        (strategy(json!({"rollingUpdate": {"partition": 2}})), ""),
+        (starting(NOW - 29), "db-0 db-1"),
+        (starting(NOW - 30), ""),
+    ] {
+        assert_eq!(outdated(objects.clone(), &change, 29), expected, "{change}");
+    }
+    // Every pod is ready, and yet the StatefulSet deletes none.
+    assert_eq!(outdated(objects, &json!({}), 30), "");
+}
+
+#[tokio::test]
+async fn a_deployment_deletes_old_pods_only_while_its_update_advances() {
+    let update = |second, is_paused: bool| {
+        let (mut set, mut pod) = (owned_by("Deployment", "web"), owned_by("ReplicaSet", "web-b"));
+        set["annotations"] = json!({"deployment.kubernetes.io/revision": "2"});
+        pod["creationTimestamp"] = json!(at(second));
+        json!({
+            "deployments": {"web": {"spec": {"paused": is_paused}}},
+            "replicasets": {"web-b": {"metadata": set, "spec": {"replicas": 1}}},
+            "pods": {"new": {"metadata": pod}},
+        })
+    };
+    for (change, expected) in [
+        (json!({}), ""),
+        (update(NOW - 29, false), "old"),
+        (update(NOW - 29, true), ""),
+        (update(NOW - 30, false), ""),
+    ] {
+        assert_eq!(outdated(web(false), &change, 0), expected, "{change}");
+    }
+}

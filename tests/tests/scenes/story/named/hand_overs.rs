@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{MAINTENANCE, app, drain, member, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
 use crate::scenes::scene::{Amount, App, Budget, Group, Hook, Outcome, Room};
-use crate::scenes::story::{Act, Ending, Fault, Story};
+use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 fn ends_readiness(app: &str, outcome: Outcome) -> Hook {
     Hook {
@@ -63,8 +63,8 @@ pub(super) fn eviction_passes_while_a_slot_is_written() -> Story {
     story(Room::Plenty, vec![db], acts)
 }
 
-/// The notice starts both hooks whatever the PDB allows. As in a plain drain, one pod shuts down in time, and the PDB keeps the other.
-pub(super) fn both_members_hand_over_under_a_notice() -> Story {
+/// The notice starts only the first hook. As in a plain drain, one pod shuts down in time, and the PDB keeps the other.
+pub(super) fn one_of_two_members_hands_over_under_a_notice() -> Story {
     let db = App {
         budget: Budget::MinAvailable(Amount::Pods(1)),
         ..member("db", &[0, 0], ends_readiness("db", Outcome::Hangs))
@@ -74,6 +74,7 @@ pub(super) fn both_members_hand_over_under_a_notice() -> Story {
         (0, drain(Drainer::Spot(Notice::AwsTaint), 0, 120, Ending::Removes)),
         (95, Act::Has { node: 0, pods: 1 }),
         (115, Act::Has { node: 0, pods: 1 }),
+        (115, Act::Kept("db", 1)),
     ];
     story(Room::Plenty, vec![db], acts)
 }
@@ -98,6 +99,26 @@ pub(super) fn peer_recovers_after_a_hand_over() -> Story {
         (2, unready("db", 1, 42)),
         (40, Act::Has { node: 0, pods: 1 }),
         (52, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The PDB lets the unready pod go, so it gets a slot. The next leader finds it ready, and so does not call it.
+pub(super) fn member_recovers_between_its_slot_and_its_call() -> Story {
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        lets_unready_go: true,
+        ..member("db", &[0], ends_readiness("db", Outcome::Succeeds))
+    };
+    let kill = Fault::Kill {
+        after_calls: 8,
+        seconds: 1,
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 50, Ending::Returns)),
+        (5, Act::Fault(kill)),
+        (6, unready("db", 0, 4)),
+        (45, Act::Has { node: 0, pods: 1 }),
     ];
     story(Room::Plenty, vec![db], acts)
 }
@@ -176,4 +197,44 @@ pub(super) fn detached_pod_stays_after_its_drain_is_canceled() -> Story {
         (110, Act::StayedUp("web")),
     ];
     story(Room::Plenty, vec![web], acts)
+}
+
+/// The other members are on a node in service, so they do not wait at the hook. Both replicas let their evictions pass.
+pub(super) fn both_replicas_pass_evictions_during_a_hand_over() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        delay: Duration::from_secs(8),
+        ..plain_hook("db0", Outcome::Hangs)
+    };
+    let mut db = member("db", &[0, 1, 1, 1, 1], hook);
+    (db.budget, db.pace.start) = (Budget::MinAvailable(Amount::Pods(3)), Duration::from_secs(10));
+    let late = Drain {
+        by: Drainer::Patient,
+        nodes: vec![1],
+        lead: 6,
+        patience: 1,
+        then: Ending::Abandons,
+    };
+    let acts = vec![
+        (0, Act::Drain(late)),
+        (1, Act::Uncordon(vec![1])),
+        (3, drain(Drainer::Patient, 0, 40, Ending::Returns)),
+        (30, Act::Kept("db", 3)),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The first member never comes back, so the two under the notice serve until their machine is gone.
+pub(super) fn notice_arrives_during_a_hand_over() -> Story {
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(2)),
+        ..member("db", &[0, 1, 1], ends_readiness("db", Outcome::Hangs))
+    };
+    let acts = vec![
+        (0, Act::Pulls(false)),
+        (0, drain(MAINTENANCE, 0, 130, Ending::Returns)),
+        (5, drain(Drainer::Spot(Notice::AwsTaint), 1, 120, Ending::Removes)),
+        (115, Act::Kept("db", 2)),
+    ];
+    story(Room::Plenty, vec![db], acts)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{MAINTENANCE, app, drain, member, slow_app, story};
+use super::{MAINTENANCE, app, drain, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
 use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Kind, Outcome, Place, Room};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Rule, Story};
@@ -178,39 +178,6 @@ pub(super) fn failed_probe_ends_the_surge_beside_a_last_replica() -> Story {
     )
 }
 
-/// The PDB lets the unready pod go, so its hook begins. A plain drain would have evicted it then.
-pub(super) fn member_recovers_between_its_slot_and_its_call() -> Story {
-    let hook = Hook {
-        ends_readiness: true,
-        ..plain_hook("db0", Outcome::Succeeds)
-    };
-    let db = App {
-        budget: Budget::MinAvailable(Amount::Pods(1)),
-        lets_unready_go: true,
-        ..member("db", &[0], hook)
-    };
-    let acts = vec![
-        (0, drain(Drainer::Patient, 0, 50, Ending::Returns)),
-        (
-            5,
-            Act::Fault(Fault::Kill {
-                after_calls: 5,
-                seconds: 1,
-            }),
-        ),
-        (
-            6,
-            Act::Unready {
-                app: "db",
-                node: 0,
-                seconds: 4,
-            },
-        ),
-        (45, Act::Has { node: 0, pods: 0 }),
-    ];
-    limit(Rule::BudgetHolds, "unready when its hook began", vec![db], acts)
-}
-
 /// Nothing shows that the nodes return together, so the pinned pod does not stay for the other one.
 pub(super) fn one_command_drains_two_nodes() -> Story {
     let web = App {
@@ -324,31 +291,6 @@ pub(super) fn recorder_stops_while_its_watch_is_behind() -> Story {
         vec![App::database(Place::Anywhere)],
         acts,
     )
-}
-
-/// The other members are on a node in service, so they do not wait at the hook. Each replica lets some of them go.
-pub(super) fn both_replicas_pass_evictions_during_a_hand_over() -> Story {
-    let hook = Hook {
-        ends_readiness: true,
-        delay: Duration::from_secs(8),
-        ..plain_hook("db0", Outcome::Hangs)
-    };
-    let mut db = member("db", &[0, 1, 1, 1, 1], hook);
-    (db.budget, db.pace.start) = (Budget::MinAvailable(Amount::Pods(3)), Duration::from_secs(10));
-    let late = Drain {
-        by: Drainer::Patient,
-        nodes: vec![1],
-        lead: 6,
-        patience: 1,
-        then: Ending::Abandons,
-    };
-    let acts = vec![
-        (0, Act::Drain(late)),
-        (1, Act::Uncordon(vec![1])),
-        (3, drain(Drainer::Patient, 0, 40, Ending::Returns)),
-        (30, Act::Kept("db", 2)),
-    ];
-    limit(Rule::BudgetHolds, "reviews at two replicas", vec![db], acts)
 }
 
 /// The replacement is ready for a second, in which the first hook is called.

@@ -31,6 +31,8 @@ use crate::scenes::twins::twin::is_detached;
 pub(super) const BLIND: Duration = Duration::from_secs(3);
 /// The unready mark comes so long before the eviction.
 const MARK_DELAY: Duration = Duration::from_secs(2);
+/// A rolling update cannot count as stalled before this time.
+const UPDATE_STALL: Duration = Duration::from_secs(25);
 
 pub(super) fn is_eviction(change: &Change) -> bool {
     change.is_deletion() && is_true(&change.object, "DisruptionTarget")
@@ -147,20 +149,45 @@ impl Judge<'_> {
 
     /// How many other pods served after a loss and how many were wanted, as far as the controller could know.
     fn availability(&self, loss: &Loss<'_>) -> (usize, usize) {
+        // A pod under a spot notice does not leave a slot to a hook that has begun.
+        let began = self
+            .trial
+            .history
+            .calls_of(&loss.change.object)
+            .first()
+            .map(|call| call.at.time);
+        self.availability_except(loss, |other| {
+            let Change { object, seen, .. } = &other.change;
+            self.is_unknown(loss, other)
+                || (self.facts.is_doomed(object, *seen) && began.is_some_and(|began| began <= *seen))
+        })
+    }
+
+    /// Whether the other loss had another cause than a drain, and came too late for the controller to prevent this one.
+    fn is_unknown(&self, loss: &Loss<'_>, other: &Loss<'_>) -> bool {
+        !other.is_by_drain() && self.blind_since(loss.began) <= other.change.seen
+    }
+
+    /// Whether the other loss is a deletion during the hand-over, by a rolling update for which that should have waited.
+    fn was_foreseeable(&self, loss: &Loss<'_>, other: &Loss<'_>) -> bool {
+        let mut deploys = self.facts.deploys.get(loss.app.name).into_iter().flatten();
+        loss.began < other.change.seen
+            && other.change.is_deletion()
+            && self.facts.is_outdated(loss.app, &other.change.object)
+            && deploys.any(|at| *at < self.blind_since(loss.began) && loss.began < *at + UPDATE_STALL)
+    }
+
+    /// How many other pods served and how many were wanted, as if the pods of the exempt losses still served.
+    fn availability_except(&self, loss: &Loss<'_>, is_exempt: impl Fn(&Loss<'_>) -> bool) -> (usize, usize) {
         let (app, pod, at) = (loss.app, &*loss.change.object, loss.change.seen);
         let (blind, state) = (
             self.blind_since(loss.began),
             self.trial.history.at("Pod", revision(pod)),
         );
-        // A pod under a spot notice does not leave a disruption to a hook that has begun.
-        let began = self.trial.history.calls_of(pod).first().map(|call| call.at.time);
-        let unseen = self.losses.iter().filter(|other| {
-            let seen = other.change.seen;
-            let is_unknown = !other.is_by_drain() && blind <= seen;
-            let is_exempt =
-                self.facts.is_doomed(&other.change.object, seen) && began.is_some_and(|began| began <= seen);
-            other.app.name == app.name && seen <= at && (is_unknown || is_exempt)
-        });
+        let unseen = self
+            .losses
+            .iter()
+            .filter(|other| other.app.name == app.name && other.change.seen <= at && is_exempt(other));
         let serving = state.siblings(app, pod).into_iter().filter(|other| serves(other));
         // A pod that has failed its probe and recovered is among both.
         let mut others: BTreeSet<_> = serving.map(uid).collect();
@@ -173,12 +200,17 @@ impl Judge<'_> {
     }
 
     fn budget(&self, findings: &mut Findings, loss: &Loss<'_>) {
-        let (pod, (others, wanted)) = (&*loss.change.object, self.availability(loss));
+        let pod = &*loss.change.object;
+        let (others, wanted) = self.availability_except(loss, |other| {
+            self.is_unknown(loss, other) && !self.was_foreseeable(loss, other)
+        });
         let excuse = || {
             first_of([
-                (self.facts.is_doomed(pod, loss.change.seen), "spot notice"),
+                (
+                    self.facts.is_doomed(pod, loss.change.seen) && others + 1 >= wanted,
+                    "spot notice",
+                ),
                 (self.got_slot_unready(loss), "unready when its hook began"),
-                (self.both_replicas_passed(loss), "reviews at two replicas"),
             ])
         };
         let otherwise = format!("{} went out of service while {others} others served", name(pod));
@@ -203,22 +235,6 @@ impl Judge<'_> {
         self.losses
             .iter()
             .filter(move |one| one.app.name == app && time.contains(&one.change.seen))
-    }
-
-    /// Whether two replicas of the bridge each let a sibling go at the same instant, during the pod's hand-over.
-    fn both_replicas_passed(&self, loss: &Loss<'_>) -> bool {
-        let passes: Vec<_> = self
-            .lost_before(loss, loss.began)
-            .filter_map(|one| {
-                Some((
-                    one.change.seen,
-                    self.trial.stage.passed_by(uid(&one.change.object))?,
-                ))
-            })
-            .collect();
-        passes
-            .windows(2)
-            .any(|two| two[1].0 <= two[0].0 + INSTANT && two[0].1 != two[1].1)
     }
 
     /// Whether a fault came between the slot and the call, and the pod recovered meanwhile. The call may have been sent before.

@@ -2,7 +2,6 @@
 
 mod limits;
 mod replica_sets;
-mod reservations;
 mod rules;
 mod simulation;
 mod world;

@@ -4,27 +4,40 @@ use drydock_client::evictionhook::{MAX_SLOTS, SlotCause};
 use jiff::SignedDuration;
 
 use super::*;
-use crate::interceptors::hooks::model::PdbReservation;
 
 fn http() -> Value {
     json!({"http": {"port": "admin"}})
 }
 
 #[test]
-fn a_hook_leaves_the_disruption_to_a_pod_that_another_hook_has_started_with() {
-    let mut world = requested(2, http(), &["db-0"]);
-    world.allowed_disruptions = Some(1);
-    let reservation = |world: &mut World, name| PdbReservation {
-        budget: "pdb".to_owned(),
-        pod: world.pod(name).member.uid.clone(),
-    };
-    world.pdb_reservations = vec![reservation(&mut world, "db-1")];
-    world.settle();
-    assert_eq!(world.blocked("db-0").0, Some(Reason::Budget));
-    let own = reservation(&mut world, "db-0");
-    world.pdb_reservations.push(own);
-    world.settle();
-    assert_eq!(world.slots(), [("db-0", Phase::Running)]);
+fn a_refusal_stops_the_first_call_and_one_that_a_new_leader_would_repeat() {
+    for has_begun in [false, true] {
+        let mut world = requested(2, http(), &["db-0"]);
+        if has_begun {
+            world.reconcile(0, Crash::AfterStoring);
+        }
+        world.pod("db-0").member.request.refusal = Some((Some(Reason::Budget), String::new()));
+        world.settle();
+        assert_eq!(
+            (world.blocked("db-0").0, world.calls.len()),
+            (Some(Reason::Budget), 0)
+        );
+        world.pod("db-0").member.request.refusal = None;
+        world.settle();
+        assert_eq!(world.calls.len(), 1);
+    }
+}
+
+#[test]
+fn a_call_waits_for_a_rolling_update_only_while_it_waits_for_the_pdb() {
+    for (allowed, is_escalated, calls) in [(Some(1), false, 0), (Some(1), true, 1), (None, false, 1)] {
+        let mut world = requested(2, http(), &["db-0"]);
+        world.allowed_disruptions = allowed;
+        let member = &mut world.pod("db-0").member;
+        (member.awaits_update, member.request.is_escalated) = (true, is_escalated);
+        world.settle();
+        assert_eq!((world.blocked("db-0").0, world.calls.len()), (None, calls));
+    }
 }
 
 #[test]

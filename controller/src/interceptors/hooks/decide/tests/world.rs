@@ -1,7 +1,7 @@
 //! A model of a cluster with one workload, for tests of the decision about an EvictionHook. It stores the hooks' slots, runs
 //! their Jobs and HTTP calls, and advances each EvictionRequest from one hook to the next.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use drydock_client::evictionhook::{EvictionHook, Phase, Slot, interceptor_name};
 use drydock_client::reason::Reason;
@@ -14,8 +14,7 @@ use crate::controllers::evictionrequest::budget::Budget;
 use crate::fixtures::{merge, typed};
 use crate::interceptors::hooks::decide::decide;
 use crate::interceptors::hooks::model::{
-    ActionProgress, Effect, HookEvaluation, HookPod, HookStage, HookVerdict, MemberHealth, PdbReservation,
-    View, is_reserved,
+    ActionProgress, Effect, HookEvaluation, HookPod, HookStage, HookVerdict, MemberHealth, View,
 };
 
 pub(super) const OWNER: &str = "owner";
@@ -60,8 +59,6 @@ pub(super) struct World {
     pub(super) replicas: Option<usize>,
     /// How many disruptions the PDB allows; `None` if there is no PDB.
     pub(super) allowed_disruptions: Option<usize>,
-    /// The PDB reservations of other hooks, which this world does not run.
-    pub(super) pdb_reservations: Vec<PdbReservation>,
     /// When the next decision is due, according to the last decision.
     pub(super) next: Option<Timestamp>,
     pub(super) jobs: BTreeMap<String, ActionProgress>,
@@ -74,7 +71,6 @@ pub(super) struct World {
     /// The last verdict about each pod, by name.
     pub(super) verdicts: BTreeMap<String, HookVerdict>,
     pub(super) now: Timestamp,
-    reserved_at: HashMap<String, Timestamp>,
     uids: u32,
 }
 
@@ -94,7 +90,6 @@ impl World {
             pods: Vec::new(),
             replicas: Some(pods),
             allowed_disruptions: None,
-            pdb_reservations: Vec::new(),
             next: None,
             jobs: BTreeMap::new(),
             stopping: BTreeSet::new(),
@@ -102,7 +97,6 @@ impl World {
             posted: BTreeSet::new(),
             verdicts: BTreeMap::new(),
             now: Timestamp::from_second(1000).unwrap(),
-            reserved_at: HashMap::new(),
             uids: 0,
         };
         for index in 0..pods {
@@ -260,12 +254,9 @@ impl World {
             .iter()
             .filter_map(|slot| Some((slot.uid.clone(), self.progress(index, slot)?)));
         let decision = decide(View {
-            unconfirmed: &HashSet::new(),
-            reserved_at: &self.reserved_at,
             hook,
             selection: &Selection::of(hook).unwrap(),
             members: &self.members(index),
-            pdb_reservations: &self.pdb_reservations,
             replicas: &self
                 .replicas
                 .map(|count| (OWNER.to_owned(), count))
@@ -296,13 +287,8 @@ impl World {
         if matches!(crash, Crash::Never | Crash::AfterActing) {
             self.act(index, &decision.slots, &decision.effects);
         }
-        let known = std::mem::take(&mut self.reserved_at);
         if crash != Crash::Never {
             return self.calls.clear();
-        }
-        for slot in self.hooks.iter().flat_map(slots).filter(|slot| is_reserved(slot)) {
-            let since = known.get(&slot.request_uid).copied().unwrap_or(self.now);
-            self.reserved_at.insert(slot.request_uid.clone(), since);
         }
         for pod in &mut self.pods {
             let Some(verdict) = decision.verdicts.get(&pod.member.uid) else {
