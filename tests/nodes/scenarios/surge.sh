@@ -68,7 +68,8 @@ kill "${observers[@]}"
 grep -q '"single-.*waiting for its replacement' "$CLUSTER/drain.log"
 grep -q '"plain-.*last replica' "$CLUSTER/drain.log"
 # The old pod was terminating before its replacement existed.
-prints "$old" awk -v old="$old" '$1 != old || $2 != "<none>" { print $1; exit }' "$CLUSTER/plain.log"
+first_change() { awk -v old="$old" '$1 != old || $2 != "<none>" { print $1; exit }' "$CLUSTER/plain.log"; }
+prints "$old" first_change
 echo "plain: $(grep -cvx 200 "$CLUSTER/plain.requests") of $(wc -l <"$CLUSTER/plain.requests") requests failed during the drain."
 eventually 60 mentions '^plain( still)?$' reported_down
 show kubectl drydock report
