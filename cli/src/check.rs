@@ -252,7 +252,10 @@ impl Forecast {
                 .retain(|text| text != NEVER_BEGUN || said.insert(text.clone()));
         }
         let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, detail);
-        let columns = Vec::from_iter(COLUMNS.into_iter().take(2 + usize::from(opt_in.is_some())));
+        let columns: Vec<_> = COLUMNS
+            .into_iter()
+            .take(2 + usize::from(opt_in.is_some()))
+            .collect();
         Summary {
             heading: self.heading(detail),
             columns: columns.iter().map(|(title, _)| *title).collect(),

@@ -103,6 +103,7 @@ pub(super) async fn run(
 
 /// Reads the first round of facts, to which [`probe`] adds the rest. Fails if the cluster is unreachable, or if the kubeconfig's
 /// credential plugin fails. Returns [`Error::Unauthorized`] if the cluster rejects the credential.
+#[expect(clippy::too_many_lines, reason = "a line for each fact")]
 async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Result<Facts, Error> {
     let host_version = host_version(session).await?;
     let found = namespace(session, given).await?;

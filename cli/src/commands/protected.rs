@@ -105,12 +105,12 @@ mod tests {
             (json!({"podSelector": {"matchLabels": {"app": "cached"}}}), ""),
         ] {
             let mut packer = PodPacker::default();
-            let packed = pods
+            let summaries = pods
                 .iter()
                 .map(|pod| packer.pack(&serde_json::from_value(pod.clone()).unwrap()));
             let facts = ClusterFacts {
                 spec: typed(&spec).unwrap(),
-                pods: packed.collect(),
+                pods: summaries.collect(),
                 hooks: typed(&hooks).unwrap(),
                 ..ClusterFacts::default()
             };

@@ -29,7 +29,10 @@ fn a_shutdown_protects_no_pod_and_overrules_the_other_drains_of_its_node() {
     let shutdown = DrainRules::of_maintenance(&serde_json::from_value(shutdown).unwrap());
     let (plain, bare) = (rules(json!({})), pod("", with_data()));
     let profile = PodProfile::of(&bare);
-    assert_eq!(Vec::from_iter(plain.protections(&profile)), [Unmanaged, EmptyDir]);
+    assert_eq!(
+        plain.protections(&profile).collect::<Vec<_>>(),
+        [Unmanaged, EmptyDir]
+    );
     assert_eq!(shutdown.treat(&profile), Evict(0));
     let count =
         |drains: &[&DrainRules]| protectors(&profile, drains.iter().map(|rules| (*rules, ()))).count();

@@ -48,17 +48,21 @@ fn by_node(facts: &ClusterFacts) -> BTreeMap<&str, Vec<&PackedPod>> {
     by_node
 }
 
+fn rules_with_drydock(facts: &ClusterFacts, scenario: &UpgradeScenario) -> DrainRules {
+    let mut spec = facts.spec.clone();
+    if scenario.bridge.is_some() {
+        // Another program drains, and the bridge does not keep it from evicting these pods.
+        (spec.unmanaged_pods, spec.empty_dir_pods) = (Some(PodPolicy::Evict), Some(PodPolicy::Evict));
+    }
+    DrainRules::of(&spec).with_gate(facts.has_gate)
+}
+
 /// Predicts an upgrade of [`ClusterFacts::nodes`]. [`ClusterFacts::spec`] has the options of Drydock's drains.
 #[must_use]
 pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp) -> UpgradePrediction {
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
-    let mut ours = facts.spec.clone();
-    if scenario.bridge.is_some() {
-        // Another program drains, and the bridge does not keep it from evicting these pods.
-        (ours.unmanaged_pods, ours.empty_dir_pods) = (Some(PodPolicy::Evict), Some(PodPolicy::Evict));
-    }
-    let ours = DrainRules::of(&ours).with_gate(facts.has_gate);
+    let ours = rules_with_drydock(facts, scenario);
     let plain = DrainRules::of(&NodeMaintenanceSpec {
         daemon_set_pods: Some(DaemonSetPods::Ignore),
         ..NodeMaintenanceSpec::default().evicting_every_pod()

@@ -81,7 +81,7 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
                 findings.push(Notes.finding(
                     Check::NotReached,
                     "The drain evicts these pods only after the blocked pods.",
-                ))
+                ));
             }
             EvictionResult::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
                 let remedy = if target.entry <= last_default {

@@ -41,6 +41,7 @@ fn deployment(spec: &Value) -> Deployment {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
     for (mode, is_named, has_other, on_deployment, on_namespace, expected) in [
         (

@@ -18,6 +18,10 @@ const WORKLOADS: [&str; 5] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "each rule forbids something, and is printed by its name"
+)]
 pub(crate) enum DefaultsRule {
     /// The bridge rejects no eviction.
     NoRejection,

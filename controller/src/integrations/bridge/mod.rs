@@ -390,10 +390,10 @@ impl Bridge {
         let facts = facts.ignoring_interceptors(unstarted_job_until);
         if let Err(EvictionBlocked { cause, .. }) = last_checks::decide(Evictor::Bridge, &facts) {
             let cause = cause.to_string();
-            let clause = cause.trim_end_matches('.');
+            let why = cause.trim_end_matches('.');
             return (
                 "waiting",
-                retry_later(&format!("pod {} must wait: {clause}", name_of(pod))),
+                retry_later(&format!("pod {} must wait: {why}", name_of(pod))),
             );
         }
         if let (PassReason::Unprotected, Some(drain), false) = (pass, drain, review.is_dry_run) {

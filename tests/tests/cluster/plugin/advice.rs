@@ -103,6 +103,7 @@ async fn advice(plugin: &Plugin, node: &str, words: &str, cure: &str) -> Result<
     shows(plugin, &explain, &[words, cure]).await
 }
 
+#[expect(clippy::too_many_lines, reason = "a few lines for each case")]
 async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &str, &str)) -> Result<()> {
     let name = &format!("advice-{case}");
     let scope = start(cluster, name, &objects(case, name)).await?;

@@ -101,6 +101,10 @@ async fn another_drain_says_that_its_node_is_gone_and_leaves_the_next_node_alone
     let started: jiff::Timestamp =
         serde_json::from_value(scope.get(&drain).await?["status"]["startTime"].clone())?;
     // Kubernetes stores whole seconds.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "kube-apiserver stamps the Node with the real time"
+    )]
     let next_second = async || Ok((jiff::Timestamp::now().as_second() > started.as_second()).then_some(()));
     eventually("the next second", Duration::from_secs(5), next_second).await?;
     scope.add_node(node(NAME)).await?;
