@@ -37,7 +37,7 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
             seconds += outcome.seconds;
             match case {
                 Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => {
-                    stories.add(&outcome.tally)
+                    stories.add(&outcome.tally);
                 }
                 Case::Twins(_) => twins.add(&outcome.tally),
             }

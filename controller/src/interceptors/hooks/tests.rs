@@ -177,8 +177,8 @@ impl Scene {
     }
 
     /// Changes an object in the API, but not in the cache.
-    fn change(&self, path: &str, patch: &Value) {
-        merge(self.objects.lock().unwrap().get_mut(path).unwrap(), patch);
+    fn change(&self, path: &str, fields: &Value) {
+        merge(self.objects.lock().unwrap().get_mut(path).unwrap(), fields);
     }
 
     /// The time of the entry of `db-0` in the PDB.

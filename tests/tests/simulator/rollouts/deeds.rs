@@ -256,7 +256,7 @@ impl World<'_> {
             }
             // The controller cannot know of a control-plane node that is deleted before a rollout starts it.
             Deed::Replace if !self.scene.control_plane.iter().any(|one| one == node) => {
-                self.replace(node).await?
+                self.replace(node).await?;
             }
             Deed::Reboot => drop(self.shut_down(node, None)),
             Deed::StopPlugin => self.stop_plugin().await?,

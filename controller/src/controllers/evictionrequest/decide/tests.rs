@@ -364,7 +364,7 @@ fn a_ready_pod_is_not_evicted_in_the_step_that_allows_its_cancellation_again() {
 fn a_rule_extends_the_default_deadline_of_its_own_interceptor_only() {
     let silent = |index, seconds| {
         let request = with(request(Some(index)), index, |one| {
-            one.activated_at = Some(ago(seconds))
+            one.activated_at = Some(ago(seconds));
         });
         with(request, 0, |one| one.policy.deadline = Some(DAY))
     };

@@ -128,9 +128,9 @@ impl ReconcilePass<'_> {
         (!cannot_wait).then_some(blocker)
     }
 
-    /// Renews the entries of the pods whose call or Job has begun in one of the `stored` slots, and removes the hook's other
+    /// Renews the entries of the pods whose call or Job has begun in one of the `durable` slots, and removes the hook's other
     /// entries.
-    pub(super) async fn keep_entries(&mut self, stored: &[Slot]) {
+    pub(super) async fn keep_entries(&mut self, durable: &[Slot]) {
         let context = Arc::clone(&self.reconciler.runner.context);
         let (stores, now) = (&context.stores, context.clock.now());
         if stores
@@ -144,7 +144,7 @@ impl ReconcilePass<'_> {
             .iter()
             .map(|(uid, entry)| (uid, (&entry.pod, None)))
             .collect();
-        let begun = stored.iter().filter(|slot| has_begun(slot));
+        let begun = durable.iter().filter(|slot| has_begun(slot));
         pods.extend(begun.map(|slot| (&slot.uid, (&slot.pod, Some(slot)))));
         for (uid, (name, slot)) in pods {
             let pod = stores.pods.get(&self.key.0, name);
