@@ -61,7 +61,7 @@ pub(super) fn judge<'a>(trial: &'a Trial<'a>) -> Verdict {
     for app in &trial.scene.apps {
         for pod in originals.members(app) {
             judge.eviction(app, pod);
-            judge.notice(app, pod);
+            judge.notice(app, pod, &originals);
         }
         judge.leader(app, &originals);
     }
@@ -249,8 +249,20 @@ impl Judge<'_> {
         }
     }
 
-    /// Under a notice taint, neither a PDB, a group nor a surge keeps a pod from its hand-over.
-    fn notice(&mut self, app: &App, pod: &Value) {
+    /// Whether other pods were unavailable before this one went, and the PDB could not spare it too.
+    fn is_needed_for_budget(&self, app: &App, pod: &Value, originals: &State) -> bool {
+        let at = self.deletion(pod).unwrap_or(u64::MAX);
+        let siblings = originals.siblings(app, pod);
+        let has_left = |other: &Value| self.deletion(other).is_some_and(|left| left < at);
+        let is_available =
+            |other: &&&Value| serves(other) && !self.has_handed_over(other, at, None) && !has_left(other);
+        let available = siblings.iter().filter(is_available).count();
+        available < siblings.len() && !app.budget_allows(available)
+    }
+
+    /// Under a notice taint, neither a group nor a surge keeps a pod from its hand-over. A PDB does only while another of its pods
+    /// is unavailable.
+    fn notice(&mut self, app: &App, pod: &Value, originals: &State) {
         let is_noticed = self.trial.scene.disruption == Disruption::NoticeTaint
             && self.trial.is_on_target(pod)
             && !matches!(app.kind, Kind::DaemonSet | Kind::Job { finishes: true, .. })
@@ -267,7 +279,7 @@ impl Judge<'_> {
         let during = began.map(|at| at.time..at.time + notice);
         let mut restarts = self.trial.stage.restarts().into_iter();
         let has_lost_time = restarts.any(|at| during.as_ref().is_some_and(|during| during.contains(&at)));
-        if is_noticed && is_due && !has_lost_time {
+        if is_noticed && is_due && !has_lost_time && !self.is_needed_for_budget(app, pod, originals) {
             self.expect(
                 Rule::NoticeReachesHook,
                 self.has_handed_over(pod, u64::MAX, None),
