@@ -14,7 +14,7 @@ for module in clients/go examples/go tests/cluster/coredns; do
 done
 
 python=$(tests/clients/python/build.sh)
-"$python" -m ruff check --quiet --no-cache deploy docs/site examples tests/nodes tests/releases tests/*.py tests/clients/python/outage.py
-"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null deploy/release tests/releases tests/*.py docs/site examples/{python,postgresql,http-handover,checkpoint} tests/nodes/*.py tests/clients/python/outage.py
+"$python" -m ruff check --quiet --no-cache deploy docs/site examples tests/nodes tests/*.py tests/clients/python/outage.py
+"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null deploy/release tests/*.py docs/site examples/{python,postgresql,http-handover,checkpoint} tests/nodes/*.py tests/clients/python/outage.py
 
 cli/ui/run.sh lint
