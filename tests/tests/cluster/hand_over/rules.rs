@@ -279,12 +279,10 @@ impl Judge<'_> {
         let during = began.map(|at| at.time..at.time + notice);
         let mut restarts = self.trial.stage.restarts().into_iter();
         let has_lost_time = restarts.any(|at| during.as_ref().is_some_and(|during| during.contains(&at)));
-        if is_noticed && is_due && !has_lost_time && !self.is_needed_for_budget(app, pod, originals) {
-            self.expect(
-                Rule::NoticeReachesHook,
-                self.has_handed_over(pod, u64::MAX, None),
-                name(pod),
-            );
+        let is_reached = self.has_handed_over(pod, u64::MAX, None);
+        let is_excused = !is_reached && self.is_needed_for_budget(app, pod, originals);
+        if is_noticed && is_due && !has_lost_time && !is_excused {
+            self.expect(Rule::NoticeReachesHook, is_reached, name(pod));
         }
     }
 
