@@ -51,7 +51,7 @@ generate jobs/uninstall.yaml chart render --show-only templates/installer/uninst
 plain bridge.mode=off rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
   certificates/cert-manager network/policy flowcontrol/flowschema
 # The released quota: a larger database than the new one allows would stop taking writes.
-plain bridge.mode=off,storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
+plain bridge.mode=off,storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,certificates/cert-manager}
 plain bridge.mode=drains bridge/{cert-manager,rbac,service,webhook}
 
 ((stale == 0)) || { echo "manifests are out of date: edit their source, then run deploy/generate.sh" >&2; exit 1; }

@@ -58,7 +58,7 @@ use crate::registry::catalog::Catalog;
 use crate::registry::kinds;
 use crate::registry::registration::UnusableSchema;
 use crate::registry::resource::Resource;
-use crate::registry::store::ResourceStore;
+use crate::registry::store::{NamespaceShares, ResourceStore};
 use crate::telemetry;
 use crate::telemetry::spans::RequestTracer;
 
@@ -475,7 +475,7 @@ impl ServerBase {
             limits.abort_on_difference = true;
         }
         let cache_metrics = CacheMetrics::new(&mut self.registry);
-        let stores: Vec<_> = resources
+        let caches: Vec<_> = resources
             .iter()
             .map(|resource| {
                 let (group, plural) = resource.key_prefix();
@@ -489,13 +489,25 @@ impl ServerBase {
                 };
                 let (cache, feeder) = WatchCache::new(store.clone(), config);
                 feeders.spawn(feeder.run(self.stages.stopped().clone()));
-                Arc::new(ResourceStore::new(
+                cache
+            })
+            .collect();
+        let shares = Arc::new(NamespaceShares {
+            limit: config.storage.object_bytes_limit,
+            caches: caches.clone(),
+        });
+        let stores: Vec<_> = resources
+            .iter()
+            .zip(caches)
+            .map(|(resource, cache)| {
+                let of_resource = ResourceStore::new(
                     Arc::clone(resource),
                     store.clone(),
                     cache,
                     Arc::clone(admission) as Arc<dyn Admission>,
                     Arc::clone(&self.clock),
-                ))
+                );
+                Arc::new(of_resource.with_shares(Arc::clone(&shares)))
             })
             .collect();
         if let Some(rules) = StoredInterceptorRules::of(&stores, allowed_names(config)) {

@@ -41,7 +41,7 @@ rules:
   - validatingadmissionpolicybindings
   - validatingwebhookconfigurations
   verbs: [list, watch]
-# Events about policies that it cannot compile.
+# Events about policies that it cannot compile, failed backups and the members of etcd.
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create]

@@ -23,9 +23,10 @@ pub fn nominated_node(pod: &Pod) -> Option<&str> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Preemption {
-    /// The namespace of the preemptor.
+    /// The namespace of the preemptor. Empty unless it is the victim's: the victim's owners can read the request, and must not
+    /// learn the names in other namespaces.
     pub namespace: String,
-    /// Its name.
+    /// Its name. Empty if the namespace is.
     pub name: String,
     /// Its UID.
     pub uid: String,
@@ -49,6 +50,15 @@ impl Preemption {
             .as_ref()?
             .get(PREEMPTION_ANNOTATION)?;
         serde_json::from_str(text).ok()
+    }
+
+    /// The preemptor, as a phrase.
+    #[must_use]
+    pub fn preemptor(&self) -> String {
+        if self.name.is_empty() {
+            return "a pod of another namespace".to_owned();
+        }
+        format!("pod {}/{}", self.namespace, self.name)
     }
 }
 

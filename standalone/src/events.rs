@@ -153,7 +153,7 @@ pub(crate) async fn record<S: Store>(
         };
         let Some(event) = event else { return };
         let namespace = if event.namespace.is_empty() {
-            "default"
+            "kube-system"
         } else {
             event.namespace.as_str()
         };

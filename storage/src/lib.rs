@@ -27,5 +27,5 @@ pub use options::{Durability, FreeSpace, MeasureDisk, Options};
 pub use revision::Revision;
 pub use store::{
     At, Damaged, Entry, Event, EventKind, Events, Floors, Found, Growth, Health, Outcome, Page, Removable,
-    Scan, Signal, Store, Transaction, Unread, Value, Write,
+    Scan, Signal, Store, Transaction, Unread, Value, Write, max_objects,
 };

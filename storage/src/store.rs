@@ -176,7 +176,8 @@ impl Transaction {
 
     /// Whether a full store refuses it. `before` is the length of the value it overwrites; `has_reserve` says whether reports
     /// may still grow.
-    pub(crate) fn needs_room(&self, before: Option<usize>, has_reserve: bool) -> bool {
+    #[must_use]
+    pub fn needs_room(&self, before: Option<usize>, has_reserve: bool) -> bool {
         // A create needs room even if its key exists, which `Store::check_room` does not check.
         let before = self.write.base().and(before);
         let (value, before) = match (self.write.value(), before) {
@@ -207,6 +208,16 @@ impl Transaction {
         }
         Ok(())
     }
+}
+
+/// How many objects a store may hold whose values are limited to this many bytes.
+///
+/// Each object takes about 500 bytes of memory besides its value, so the limit on bytes alone does not bound the memory of
+/// very small ones. Every store has room for a request for each pod of the largest supported cluster.
+#[must_use]
+pub fn max_objects(limit: u64) -> u64 {
+    const MAX_PODS: u64 = 150_000;
+    (limit / 1024).max(MAX_PODS)
 }
 
 /// The outcome of a transaction.

@@ -23,6 +23,7 @@
 //! - [`owner_references`], if enabled: changing owner references requires the same permissions as in kube-apiserver;
 //! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
 //! - [`rollout_access`]: changing the spec of a NodeRollout requires the permissions to do the rollout's work by hand;
+//! - [`wildcard_access`]: a role for all resources of the API group, as for Leases, gives no power over pods or nodes;
 //! - [`topology_keys`]: warns about a `topologyKey` that is not a label of any node;
 //! - [`hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
 //! - [`target_lookup`], last: an EvictionRequest that is created in an older API version, or as an Evacuation, must name an
@@ -54,9 +55,11 @@ mod target_access;
 mod target_lookup;
 mod topology_keys;
 pub mod webhook;
+mod wildcard_access;
 
 use std::sync::{Arc, OnceLock};
 
+use drydock_proto::kinds::evictionrequest;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
@@ -69,7 +72,7 @@ use self::hook_access::HookAccess;
 pub use self::hook_access::HookLimits;
 pub use self::namespace_records::{NamespaceGuard, NamespaceRecords, restored_record};
 pub use self::pod_interceptors::InterceptorRules;
-use self::rule::{AdmissionRule, PermissionChecker};
+use self::rule::{AdmissionRule, Permission, PermissionChecker, WILDCARD_NOTE};
 pub use self::stored_rules::StoredInterceptorRules;
 use crate::authorization::{Authorizer, Decision, denial, review_failure_response};
 use crate::error::ApiError;
@@ -77,6 +80,7 @@ use crate::host::{AccessReview, Attributes, Host, Namespace, ResourceAttributes}
 use crate::registry::admission::{Admission, WriteAttributes};
 use crate::registry::caller::Caller;
 use crate::registry::endpoint::Endpoint;
+use crate::request::user::MASTERS;
 
 /// The verb that permits removing objects that cannot be read, as in kube-apiserver:
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apiserver/pkg/endpoints/handlers/delete.go>.
@@ -114,7 +118,8 @@ impl AdmissionChain {
                 access: access.clone(),
             }),
             Box::new(nodes.clone()),
-            Box::new(rollout_access::RolloutAccess { nodes }),
+            Box::new(rollout_access::RolloutAccess { nodes: nodes.clone() }),
+            Box::new(wildcard_access::WildcardAccess { nodes }),
             Box::new(topology_keys::TopologyKeys {
                 host: Arc::clone(&host),
             }),
@@ -197,7 +202,15 @@ impl AdmissionChain {
         let review = review(caller, UNSAFE_DELETE_VERB, endpoint, namespace, name);
         let forbid = |why: String| ApiError::forbidden(endpoint.group_resource(), name, why);
         match self.authorizer.decide(&review).await {
-            Ok(Decision::Allow) => Ok(()),
+            Ok(Decision::Allow) => {
+                let access = &self.agents.access;
+                let wildcard = Permission::wildcard(UNSAFE_DELETE_VERB, namespace);
+                let delete_pods = Permission::core("delete", "pods", namespace);
+                if access.has(caller, wildcard).await? && !access.has(caller, delete_pods).await? {
+                    return Err(forbid(format!("not permitted to delete pods: {WILDCARD_NOTE}")));
+                }
+                Ok(())
+            }
             Ok(Decision::Forbid(reason)) => Err(forbid(format!(
                 "not permitted to do \"{UNSAFE_DELETE_VERB}\", reason: {reason}"
             ))),
@@ -311,6 +324,20 @@ impl Admission for AdmissionChain {
     ) -> BoxFuture<'a, Result<(), ApiError>> {
         self.review_unsafe_delete(caller, endpoint, namespace, name)
             .boxed()
+    }
+
+    fn is_exempt_from_shares<'a>(&'a self, caller: Caller<'a>) -> BoxFuture<'a, Result<bool, ApiError>> {
+        async move {
+            // A wildcard does not count: a GitOps tool with `cluster-admin` writes what tenants give it.
+            let (access, wildcard) = (&self.agents.access, Permission::wildcard("coordinate", ""));
+            let coordinate = Permission {
+                resource: evictionrequest::KIND.plural,
+                ..wildcard
+            };
+            Ok(caller.user.in_group(MASTERS)
+                || (access.has(caller, coordinate).await? && !access.has(caller, wildcard).await?))
+        }
+        .boxed()
     }
 
     fn is_namespace_terminating<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, bool> {

@@ -11,6 +11,11 @@ use crate::authorization::{Authorizer, Decision, review_failure_response};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, ResourceAttributes};
 use crate::registry::admission::WriteAttributes;
+use crate::registry::caller::Caller;
+
+/// Tells a user why a write needs a further permission.
+pub(super) const WILDCARD_NOTE: &str = "a role with resources [\"*\"] in coordination.k8s.io counts for Drydock's kinds \
+    only together with this permission";
 
 /// A rule that may reject a write.
 pub(super) trait AdmissionRule: Send + Sync {
@@ -53,6 +58,23 @@ impl<'a> Permission<'a> {
             resource,
             namespace,
             name: "",
+        }
+    }
+
+    /// A verb on a resource of Drydock's API group that does not exist, which only a wildcard can grant.
+    pub(super) const fn wildcard(verb: &'a str, namespace: &'a str) -> Self {
+        Self {
+            group: GROUP,
+            version: "v1alpha3",
+            ..Self::core(verb, "drydock-wildcard-check", namespace)
+        }
+    }
+
+    /// As [`Self::wildcard`], for the subresource `status`, which `*/status` grants too.
+    pub(super) const fn status_wildcard(verb: &'a str, namespace: &'a str) -> Self {
+        Self {
+            resource: "drydock-wildcard-check/status",
+            ..Self::wildcard(verb, namespace)
         }
     }
 
@@ -99,7 +121,7 @@ impl PermissionChecker {
         write: &WriteAttributes<'_>,
         right: Permission<'_>,
     ) -> Result<bool, ApiError> {
-        Ok(self.decide(write, right).await? == Decision::Allow)
+        self.has(write.caller, right).await
     }
 
     /// Rejects the write with 403 if the user lacks the permission. `about` tells the user what needs the permission.
@@ -124,9 +146,18 @@ impl PermissionChecker {
         write: &WriteAttributes<'_>,
         right: Permission<'_>,
     ) -> Result<Decision, ApiError> {
+        self.decide_for(write.caller, right).await
+    }
+
+    /// As [`Self::allows`], where there is no object to admit.
+    pub(super) async fn has(&self, caller: Caller<'_>, right: Permission<'_>) -> Result<bool, ApiError> {
+        Ok(self.decide_for(caller, right).await? == Decision::Allow)
+    }
+
+    async fn decide_for(&self, caller: Caller<'_>, right: Permission<'_>) -> Result<Decision, ApiError> {
         let (resource, subresource) = right.resource.split_once('/').unwrap_or((right.resource, ""));
         let review = AccessReview {
-            user: Arc::clone(write.caller.user),
+            user: Arc::clone(caller.user),
             attributes: Attributes::Resource(ResourceAttributes {
                 verb: right.verb.to_owned(),
                 group: right.group.to_owned(),

@@ -10,7 +10,8 @@
 //! - The cancellation policy requires `intercept` for the active interceptor, or `coordinate` if no interceptor is active.
 //! - Conditions of other types accept `coordinate`, or `intercept` for any of the EvictionRequest's interceptors.
 //!
-//! Only the fields that the write changes are checked.
+//! Only the fields that the write changes are checked. If a wildcard for the API group grants one of the two verbs, as a role for
+//! Leases can, the verb counts only together with `delete` on the pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::rule::{AdmissionRule, Permission, PermissionChecker};
+use super::rule::{AdmissionRule, Permission, PermissionChecker, WILDCARD_NOTE};
+use super::target_access::pod_name;
 use crate::authorization::Decision;
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
@@ -144,9 +146,7 @@ impl StatusAccess {
         let others: Vec<&str> = required.either.difference(&required.intercept).copied().collect();
         for name in others {
             if !self.may_intercept(write, name).await? && !self.may_coordinate(write).await? {
-                return Err(
-                    intercept(write, &resource_name(name)).missing_error(write, &describe_interceptor(name))
-                );
+                return self.require_intercept(write, name).await;
             }
         }
         let has_one = !required.intercept.is_empty() || !required.either.is_empty();
@@ -161,31 +161,60 @@ impl StatusAccess {
         self.require_coordinate(write).await
     }
 
+    /// Whether the user has `intercept` or `coordinate`, other than by a wildcard alone.
+    async fn decide(&self, write: &WriteAttributes<'_>, right: Permission<'_>) -> Result<Grant, ApiError> {
+        if let Decision::Forbid(reason) = self.access.decide(write, right).await? {
+            return Ok(Grant::Denied(reason));
+        }
+        let wildcard = Permission::wildcard(right.verb, right.namespace);
+        if self.access.allows(write, wildcard).await? && !self.access.allows(write, delete_pod(write)).await?
+        {
+            return Ok(Grant::WildcardOnly);
+        }
+        Ok(Grant::Allowed)
+    }
+
     async fn may_coordinate(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
-        let decision = self.access.decide(write, coordinate(write)).await?;
-        Ok(decision == Decision::Allow)
+        Ok(self.decide(write, coordinate(write)).await? == Grant::Allowed)
     }
 
     async fn may_intercept(&self, write: &WriteAttributes<'_>, name: &str) -> Result<bool, ApiError> {
         let name = resource_name(name);
-        let right = intercept(write, &name);
-        Ok(self.access.decide(write, right).await? == Decision::Allow)
+        Ok(self.decide(write, intercept(write, &name)).await? == Grant::Allowed)
     }
 
     async fn require_coordinate(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let right = coordinate(write);
-        match self.access.decide(write, right).await? {
-            Decision::Allow => Ok(()),
-            Decision::Forbid(reason) => Err(right.missing_error(write, &reason)),
+        match self.decide(write, right).await? {
+            Grant::Allowed => Ok(()),
+            Grant::Denied(reason) => Err(right.missing_error(write, &reason)),
+            Grant::WildcardOnly => Err(delete_pod(write).missing_error(write, WILDCARD_NOTE)),
         }
     }
 
     async fn require_intercept(&self, write: &WriteAttributes<'_>, name: &str) -> Result<(), ApiError> {
-        if self.may_intercept(write, name).await? {
-            return Ok(());
+        let resource_name = resource_name(name);
+        let right = intercept(write, &resource_name);
+        match self.decide(write, right).await? {
+            Grant::Allowed => Ok(()),
+            Grant::Denied(_) => Err(right.missing_error(write, &describe_interceptor(name))),
+            Grant::WildcardOnly => Err(delete_pod(write).missing_error(write, WILDCARD_NOTE)),
         }
-        Err(intercept(write, &resource_name(name)).missing_error(write, &describe_interceptor(name)))
     }
+}
+
+#[derive(PartialEq, Eq)]
+enum Grant {
+    Allowed,
+    /// With the authorizer's reason.
+    Denied(String),
+    /// A wildcard grants the verb, and the user may not delete the pod.
+    WildcardOnly,
+}
+
+fn delete_pod<'a>(write: &WriteAttributes<'a>) -> Permission<'a> {
+    Permission::core("delete", "pods", write.namespace)
+        .on_object(write.old.and_then(pod_name).unwrap_or_default())
 }
 
 fn coordinate<'a>(write: &WriteAttributes<'a>) -> Permission<'a> {

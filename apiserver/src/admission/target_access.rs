@@ -18,7 +18,7 @@ pub(super) struct TargetAccess {
     pub(super) access: PermissionChecker,
 }
 
-fn pod_name(object: &Value) -> Option<&str> {
+pub(super) fn pod_name(object: &Value) -> Option<&str> {
     object
         .pointer("/spec/target/pod/name")
         .and_then(Value::as_str)

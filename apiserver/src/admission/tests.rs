@@ -46,6 +46,9 @@ impl Host for Cluster {
             let Attributes::Resource(resource) = &review.attributes else {
                 panic!("only resources are reviewed")
             };
+            if resource.resource == "drydock-wildcard-check" {
+                return Ok(AccessVerdict::NoOpinion(String::new()));
+            }
             let expected = match resource.verb.as_str() {
                 "intercept" | "coordinate" => ("coordination.k8s.io", "v1alpha3"),
                 _ => ("", "v1"),

@@ -60,6 +60,7 @@ pub use metrics::CacheMetrics;
 pub use object::{CachedObject, Extract, SelectableAttributes};
 pub use selection::{Predicate, Scope, Selection};
 pub use snapshot::{ListQuery, Page, SnapshotObjects};
+pub use tree::Usage;
 pub use watch_cache::WatchCache;
 pub use watcher::{WatchRequest, Watcher};
 

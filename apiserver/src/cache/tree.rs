@@ -47,6 +47,15 @@ pub(super) trait Item: Clone {
     fn compare_separator(separator: &Self::Separator, probe: Self::Probe<'_>) -> Ordering;
 }
 
+/// The number of some items, and their size.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// How many there are.
+    pub objects: u64,
+    /// Their bytes together.
+    pub bytes: u64,
+}
+
 /// An ordered set of items with O(1) clone.
 #[derive(Clone)]
 pub(super) struct Tree<T: Item> {
@@ -171,17 +180,28 @@ impl<T: Item> Tree<T> {
     /// The number of items before `probe`.
     #[must_use]
     pub(super) fn rank(&self, probe: T::Probe<'_>) -> u64 {
-        let mut before = 0;
+        self.usage_before(probe).objects
+    }
+
+    /// The number and size of the items before `probe`.
+    #[must_use]
+    pub(super) fn usage_before(&self, probe: T::Probe<'_>) -> Usage {
+        let mut before = Usage::default();
         let mut node = self.root.as_deref();
         while let Some(current) = node {
             match current {
                 Node::Leaf(items) => {
-                    before += as_count(items.partition_point(|item| item.compare(probe).is_lt()));
+                    let index = items.partition_point(|item| item.compare(probe).is_lt());
+                    before.objects += as_count(index);
+                    before.bytes += items.iter().take(index).map(Item::bytes).sum::<u64>();
                     node = None;
                 }
                 Node::Branch(children) => {
                     let index = child_index(children, probe);
-                    before += children.iter().take(index).map(|child| child.count).sum::<u64>();
+                    for child in children.iter().take(index) {
+                        before.objects += child.count;
+                        before.bytes += child.bytes;
+                    }
                     node = children.get(index).map(|child| &*child.node);
                 }
             }

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_storage::{Key, Store};
+use drydock_storage::{Key, KeyRange, Store};
 
 use super::config::CacheConfig;
 use super::direct;
@@ -23,6 +23,7 @@ use super::object::CachedObject;
 use super::parts::CacheParts;
 use super::reads::CacheReader;
 use super::snapshot::{ListQuery, Page};
+use super::tree::Usage;
 use super::watcher::{WatchRequest, Watcher};
 use crate::request::freshness::{Freshness, ListState};
 
@@ -114,6 +115,27 @@ impl<S: Store> WatchCache<S> {
             limit: if is_any { 0 } else { query.limit },
             ..query.clone()
         }))
+    }
+
+    /// What a namespace holds, or with `None` all objects, without waiting for the newest writes. Zero until the cache is filled.
+    #[must_use]
+    pub fn usage(&self, namespace: Option<&str>) -> Usage {
+        let Some(root) = self.parts().published.newest() else {
+            return Usage::default();
+        };
+        let tree = &root.objects;
+        let Some((namespace, first)) = namespace.zip(tree.cursor().next()) else {
+            return Usage {
+                objects: tree.count(),
+                bytes: tree.bytes(),
+            };
+        };
+        let range = KeyRange::namespace(first.key().group(), first.key().resource(), namespace);
+        let (before, through) = (tree.usage_before(&range.start), tree.usage_before(&range.end));
+        Usage {
+            objects: through.objects - before.objects,
+            bytes: through.bytes - before.bytes,
+        }
     }
 
     /// Begins a watch.

@@ -41,7 +41,8 @@ pub struct StorageFlags {
     history_window: GoDuration,
     /// Limit on the total size of all objects, which the server keeps in memory; 0 = no limit. At the limit, the server
     /// rejects creates, and most updates that enlarge an object. Status updates may exceed the limit by a quarter, and
-    /// deletions are still accepted. Ignored with etcd.
+    /// deletions are still accepted. From half the limit on, a namespace may not grow beyond 1/32 of it. With etcd, only
+    /// these shares apply: set the limit below etcd's quota.
     #[arg(
         long,
         env = "DRYDOCK_STORAGE_OBJECT_BYTES_LIMIT",

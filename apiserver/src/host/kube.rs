@@ -341,7 +341,7 @@ impl Host for KubeHost {
             return;
         };
         let namespace = if event.namespace.is_empty() {
-            "default"
+            "kube-system"
         } else {
             &event.namespace
         };

@@ -222,7 +222,7 @@ pub struct HostEvent {
     pub api_version: String,
     /// `kind` of the object.
     pub kind: String,
-    /// The object's namespace. If it is empty, as for a cluster-scoped object, the Event is created in `default`.
+    /// The object's namespace. If it is empty, as for a cluster-scoped object, the Event is created in `kube-system`.
     pub namespace: String,
     /// Name of the object.
     pub name: String,

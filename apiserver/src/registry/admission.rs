@@ -189,6 +189,13 @@ pub trait Admission: Send + Sync {
         name: &'a str,
     ) -> BoxFuture<'a, Result<(), ApiError>>;
 
+    /// Whether the caller may grow a namespace beyond its share of the store. Drydock's controller may, so that drains go on, and
+    /// so may members of `system:masters`.
+    ///
+    /// # Errors
+    /// 429 if too many permission reviews are waiting, and 500 if a review fails otherwise.
+    fn is_exempt_from_shares<'a>(&'a self, caller: Caller<'a>) -> BoxFuture<'a, Result<bool, ApiError>>;
+
     /// Whether a namespace is being deleted or does not exist; false if it cannot be looked up.
     fn is_namespace_terminating<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, bool>;
 }

@@ -411,11 +411,11 @@ async fn controller_endpoints(session: &Session, namespace: &str) -> Read<Vec<En
         .await
 }
 
-/// The Events about Drydock's `APIService`. That object is cluster-scoped, so its Events are recorded in the namespace `default`.
+/// The Events about Drydock's `APIService`. That object is cluster-scoped, so its Events are recorded in `kube-system`.
 async fn server_events(session: &Session) -> Read<Vec<Event>> {
     let selector = format!("involvedObject.kind=APIService,involvedObject.name={API_SERVICE}");
     session
-        .list(Some("default"), &ListParams::default().fields(&selector))
+        .list(Some("kube-system"), &ListParams::default().fields(&selector))
         .await
 }
 

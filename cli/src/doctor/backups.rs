@@ -17,8 +17,9 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         Err(error) => {
             components::flag(&facts.workload(SERVER)?.spec.template, "--backup-interval")?;
             return Some(if error.is_forbidden() {
-                CHECK
-                    .skipped("You may not list Events in the namespace default, which report failed backups.")
+                CHECK.skipped(
+                    "You may not list Events in the namespace kube-system, which report failed backups.",
+                )
             } else {
                 CHECK.unread("Events about backups", error)
             });

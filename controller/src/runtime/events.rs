@@ -248,12 +248,13 @@ impl EventRecorder {
         Event {
             metadata: ObjectMeta {
                 name: Some(format!("{prefix}.{:x}{serial:x}", now.as_microsecond())),
-                // The API accepts Events about cluster-scoped objects only in the namespaces `default` and `kube-system`.
+                // The API accepts Events about cluster-scoped objects only in the namespaces `default` and `kube-system`. They can
+                // name any tenant's pods, and `default` may belong to a tenant.
                 namespace: Some(
                     regarding
                         .namespace
                         .clone()
-                        .unwrap_or_else(|| "default".to_owned()),
+                        .unwrap_or_else(|| "kube-system".to_owned()),
                 ),
                 ..ObjectMeta::default()
             },
@@ -337,7 +338,7 @@ mod tests {
         publish();
         publish();
         let event = queued.try_recv().unwrap();
-        assert_eq!(event.event.metadata.namespace.as_deref(), Some("default"));
+        assert_eq!(event.event.metadata.namespace.as_deref(), Some("kube-system"));
         assert!(queued.try_recv().is_err());
         clock.advance(DEDUPLICATION_PERIOD);
         publish();

@@ -509,7 +509,7 @@ fn requester_summaries(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Requ
         name: PREEMPTION_REQUESTER.to_owned(),
         maintenances: Vec::new(),
         user: None,
-        cause: Some(format!("preempted by pod {}/{}", one.namespace, one.name)),
+        cause: Some(format!("preempted by {}", one.preemptor())),
         deadline: Some(one.deadline),
     });
     let has_preemptor = preemptor.is_some();

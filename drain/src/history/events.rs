@@ -48,9 +48,8 @@ impl HarmEvent {
             WorkloadEffect::Interrupted => ("HookLostInDrain", ""),
             _ => ("SurgeLostInDrain", ""),
         };
-        let (DrainRecord { node, drainer, .. }, PodOutcome { outcome, message, .. }) =
-            (drain, &harm.pod_outcome);
-        let cause = harm.cause();
+        let (DrainRecord { node, drainer, .. }, PodOutcome { outcome, .. }) = (drain, &harm.pod_outcome);
+        let (cause, message) = (harm.cause(), harm.message_for_owners());
         let event = if harm.is_indirect() {
             format!(
                 "Pod {} was lost during or after a drain of {node} by {drainer}",

@@ -16,6 +16,9 @@ use super::workload::WorkloadRef;
 /// How many indirect outages of one workload a drain records separately. In a crash loop, the oldest are merged.
 const MAX_INDIRECT_OUTAGES: usize = 3;
 
+/// What comes before the preemptor's workload in the message of a loss.
+const PREEMPTOR_PREFIX: &str = ", where a pod of ";
+
 /// A workload that a drain may have affected.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AffectedWorkload {
@@ -93,7 +96,7 @@ impl History {
         };
         let message = if is_by_replacement {
             format!(
-                "The pod ran on {}, where a pod of {} needed room.",
+                "The pod ran on {}{PREEMPTOR_PREFIX}{} needed room.",
                 loss.node, affected.workload
             )
         } else {
@@ -120,6 +123,19 @@ impl History {
             regarding: (effect == WorkloadEffect::Down).then(|| Box::new(loss.regarding)),
         };
         drain.add_indirect(harm, loss.impact)
+    }
+}
+
+impl Harm {
+    /// The message for the workload's owners, who must not learn the names in other namespaces.
+    pub(super) fn message_for_owners(&self) -> String {
+        let message = &self.pod_outcome.message;
+        match message.split_once(PREEMPTOR_PREFIX) {
+            Some((start, preemptor)) if !preemptor.starts_with(&format!("{}/", self.workload.namespace)) => {
+                format!("{start}{PREEMPTOR_PREFIX}another namespace needed room.")
+            }
+            _ => message.clone(),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use super::volume::Volume;
 use crate::metrics::{Metrics, gauge_value};
 use crate::options::MeasureDisk;
-use crate::{FreeSpace, Limit, Options, StoreError};
+use crate::{FreeSpace, Limit, Options, StoreError, max_objects};
 
 const GIB: u64 = 1 << 30;
 /// Below this many bytes, or this part of the whole, space is short.
@@ -178,11 +178,8 @@ impl Capacity {
     }
 }
 
-/// Each object takes about 500 bytes of memory besides its value, so the limit on bytes alone does not bound the memory of
-/// very small ones. Every store has room for a request for each pod of the largest supported cluster.
 fn too_many(objects: u64, limit: u64) -> Option<StoreError> {
-    const MAX_PODS: u64 = 150_000;
-    (limit != 0 && objects >= (limit / 1024).max(MAX_PODS))
+    (limit != 0 && objects >= max_objects(limit))
         .then(|| Limit::Objects.reached(&format!("{objects}, the maximum for the limit of {limit} bytes")))
 }
 

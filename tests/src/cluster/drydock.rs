@@ -138,12 +138,8 @@ impl<'a> Drydock<'a> {
 
         let admin = control_plane.admin();
         let deploy = repository().join("deploy");
-        let mut manifests = vec!["namespace.yaml", "rbac", "flowcontrol", "bridge/rbac.yaml"];
-        if control_plane.options().etcd_servers > 0 {
-            manifests.push("etcd/rbac.yaml");
-        }
         let mut apply = vec!["apply".to_owned(), "--server-side".to_owned()];
-        for manifest in manifests {
+        for manifest in ["namespace.yaml", "rbac", "flowcontrol", "bridge/rbac.yaml"] {
             apply.extend(["-f".to_owned(), deploy.join(manifest).display().to_string()]);
         }
         let apply: Vec<&str> = apply.iter().map(String::as_str).collect();

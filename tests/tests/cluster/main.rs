@@ -31,5 +31,6 @@ mod scenes;
 mod scheduling;
 mod surge;
 mod taints;
+mod tenants;
 
 use self::hand_over::stage;

@@ -42,6 +42,10 @@ async fn outcome(
         let Attributes::Resource(it) = &review.attributes else {
             return Err(HostError::Timeout);
         };
+        // Another rule makes this review.
+        if it.resource == "drydock-wildcard-check" {
+            return Ok(AccessVerdict::NoOpinion(String::new()));
+        }
         let part = if it.subresource.is_empty() { "" } else { "/" };
         let text = format!(
             "{} {}/{}{part}{} {}",

@@ -183,10 +183,12 @@ impl<S: Store> ResourceStore<S> {
             let key = self.resource.key(namespace, name);
             let key = key.map_err(|error| request.endpoint.not_found(name).because(error))?;
             let value = self.resource.encode(&object)?;
+            let transaction = Transaction::create(key.clone(), value.clone());
+            self.check_share(request, &transaction, None).await?;
             let existing = if request.options.dry_run {
                 match self.read(&key, Freshness::MostRecent).await? {
                     None => {
-                        self.store.check_room(&Transaction::create(key, value.clone()))?;
+                        self.store.check_room(&transaction)?;
                         return Ok(WrittenObject {
                             value,
                             revision: None,
@@ -195,10 +197,7 @@ impl<S: Store> ResourceStore<S> {
                     Some(existing) => existing.entry(),
                 }
             } else {
-                match self
-                    .transact(Transaction::create(key.clone(), value.clone()))
-                    .await?
-                {
+                match self.transact(transaction).await? {
                     Outcome::Committed { revision } => {
                         return Ok(WrittenObject {
                             value,

@@ -26,6 +26,7 @@ mod create;
 mod delete;
 mod growth;
 mod mutate;
+mod shares;
 mod update;
 
 use std::sync::Arc;
@@ -43,6 +44,7 @@ use tokio::sync::SemaphorePermit;
 pub use self::apply::Applied;
 use self::budget::MemoryBudget;
 pub use self::delete::{DeleteRequest, Deleted};
+pub use self::shares::NamespaceShares;
 pub use self::update::Change;
 use super::admission::{Admission, Operation, Options, WriteAttributes};
 use super::caller::Caller;
@@ -138,6 +140,7 @@ pub struct ResourceStore<S: Store> {
     clock: Arc<dyn Clock>,
     body_budget: MemoryBudget,
     object_budget: MemoryBudget,
+    shares: Option<Arc<NamespaceShares<S>>>,
 }
 
 impl<S: Store> ResourceStore<S> {
@@ -158,6 +161,16 @@ impl<S: Store> ResourceStore<S> {
             clock,
             body_budget: MemoryBudget::for_two_documents(BODY_LIMIT),
             object_budget: MemoryBudget::for_two_documents(drydock_storage::Value::MAX_BYTES),
+            shares: None,
+        }
+    }
+
+    /// Limits each namespace to its share of the store.
+    #[must_use]
+    pub fn with_shares(self, shares: Arc<NamespaceShares<S>>) -> Self {
+        Self {
+            shares: Some(shares),
+            ..self
         }
     }
 

@@ -150,6 +150,8 @@ impl<S: Store> ResourceStore<S> {
             }
             Transaction::update(key.clone(), entry.modified, value.clone()).growing(update.growth())
         };
+        self.check_share(request, &transaction, Some(entry.value.bytes.len()))
+            .await?;
         if request.options.dry_run {
             self.store.check_room(&transaction)?;
             return Ok(UpdateAttempt::Done(WrittenObject {

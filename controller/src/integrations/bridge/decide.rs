@@ -19,8 +19,8 @@ pub(super) struct Facts<'a> {
     pub(super) verdict: InterceptorVerdict,
     /// The drain of the pod's node; `None` if the node is not being drained.
     pub(super) drain: Option<&'a BridgedDrain>,
-    /// If the pod belongs to a DaemonSet: the name of another pod on the node that still waits for its eviction, and may need the
-    /// DaemonSet until then.
+    /// If the pod belongs to a DaemonSet: another pod on the node that still waits for its eviction, and may need the DaemonSet
+    /// until then. The text is for the caller, who must not learn the names in other namespaces.
     pub(super) dependent: Option<String>,
     pub(super) now: Timestamp,
 }
@@ -38,9 +38,8 @@ pub(super) fn decide(facts: Facts<'_>) -> Decision {
     let drain = facts.drain;
     let is_due = drain.is_some_and(|drain| drain.deadlines.deadline.is_some_and(|at| at <= facts.now));
     if let Some(dependent) = facts.dependent.filter(|_| !is_due) {
-        let cause = format!(
-            "belongs to a DaemonSet, and stays while pod {dependent} on its node waits for its eviction"
-        );
+        let cause =
+            format!("belongs to a DaemonSet, and stays while {dependent} on its node waits for its eviction");
         return Decision::Reject("agent_needed", cause);
     }
     match (facts.verdict, drain) {

@@ -335,7 +335,13 @@ impl Bridge {
             mode: self.options.mode,
             verdict,
             drain: drain.as_ref(),
-            dependent: dependent.as_deref().map(name_of),
+            dependent: dependent.map(|other| {
+                if other.namespace() == pod.namespace() {
+                    format!("pod {}", name_of(&other))
+                } else {
+                    "a pod of another namespace".to_owned()
+                }
+            }),
             now: self.context.clock.now(),
         });
         match decision {

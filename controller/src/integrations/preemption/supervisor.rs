@@ -10,7 +10,7 @@ use drydock_connect::objects::Api;
 use drydock_drain::preemption::Preemption;
 use drydock_drain::times;
 use jiff::SignedDuration;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 
 use super::decide::{next_preemptor, nominated_node};
@@ -19,7 +19,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
 use crate::integrations::temporary_requests::PodToRequest;
-use crate::runtime::api::{self, Error, find};
+use crate::runtime::api::{self, Error};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::work_queue::Outcome;
@@ -93,22 +93,20 @@ impl Supervisor {
     }
 
     async fn is_waiting(&self, preemption: &Preemption, victim: &Pod) -> Result<bool, Error> {
-        let Preemption {
-            namespace, name, uid, ..
-        } = preemption;
-        let waits = |pod: &Pod| pod.uid() == uid && nominated_node(pod) == victim.spec.node_name.as_deref();
-        if self
-            .context
-            .stores
-            .pods
-            .get(namespace, name)
-            .is_some_and(|pod| waits(&pod))
-        {
+        let node = victim.spec.node_name.as_deref().unwrap_or_default();
+        let is_preemptor = |pod: &Pod| pod.uid() == preemption.uid && nominated_node(pod) == Some(node);
+        let cached = self.waits.as_ref().and_then(|waits| waits.preemptor(preemption));
+        if cached.is_some_and(|pod| is_preemptor(&pod)) {
             return Ok(true);
         }
         // Confirm with kube-apiserver: the replica that recorded the preemption may have a newer cache than this replica.
-        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), namespace);
-        Ok(find(&pods, name).await?.is_some_and(|pod| waits(&pod)))
+        let pods: Api<Pod> = Api::all(self.context.clients.host.clone());
+        let nominated = ListParams::default().fields(&format!("status.nominatedNodeName={node}"));
+        Ok(api::call(pods.list(&nominated))
+            .await?
+            .items
+            .iter()
+            .any(is_preemptor))
     }
 
     /// Keeps the scheduler's `DisruptionTarget` condition on the victim until its deletion. The scheduler and the pod failure
@@ -138,7 +136,7 @@ impl Supervisor {
         )
         .await
         {
-            tracing::warn!(pod = victim.name(), preemptor = preemption.name, %error, "cannot renew {DISRUPTION_TARGET}");
+            tracing::warn!(pod = victim.name(), preemptor = preemption.uid, %error, "cannot renew {DISRUPTION_TARGET}");
         }
     }
 }
@@ -149,9 +147,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::fixtures::{
-        ReceivedRequest, api_double, clock_at, context, empty_stores, not_found, pod, typed,
-    };
+    use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, empty_stores, pod, typed};
     use crate::runtime::informer::Store;
 
     /// Reconciles at `second`, and returns the API writes. The victim got its `DisruptionTarget` at second 0. The preemptor is
@@ -172,10 +168,10 @@ mod tests {
                 let conditions = json!([{"type": "PodScheduled", "status": "False", "message": "no room"}]);
                 (
                     200,
-                    json!({"metadata": {"uid": "uid-9"}, "status": {"nominatedNodeName": "one", "conditions": conditions}}),
+                    json!({"metadata": {}, "items": [{"metadata": {"uid": "uid-9"}, "status": {"nominatedNodeName": "one", "conditions": conditions}}]}),
                 )
             }
-            "GET" => not_found(),
+            "GET" => (200, json!({"metadata": {}, "items": []})),
             _ => (200, request.body.clone()),
         });
         let supervisor = Supervisor {

@@ -166,9 +166,10 @@ impl PreemptorWaits {
         higher
             .map(|(pod, appeared)| {
                 let deadlines = indexes.by_preemptor.get(pod.uid());
+                let named = Some(pod).filter(|pod| pod.namespace() == victim.namespace());
                 Nominee {
-                    namespace: pod.namespace().to_owned(),
-                    name: pod.name().to_owned(),
+                    namespace: named.map_or("", |pod| pod.namespace()).to_owned(),
+                    name: named.map_or("", |pod| pod.name()).to_owned(),
                     uid: pod.uid().to_owned(),
                     appeared: *appeared,
                     wait: self.wait(pod).unwrap_or_default(),
@@ -176,6 +177,16 @@ impl PreemptorWaits {
                 }
             })
             .collect()
+    }
+
+    /// The preemptor, while it is nominated to any node.
+    pub(super) fn preemptor(&self, preemption: &Preemption) -> Option<Arc<Pod>> {
+        let indexes = lock(&self.indexes);
+        let found = indexes
+            .nominated
+            .values()
+            .find_map(|pods| pods.get(&preemption.uid));
+        found.map(|(pod, _)| Arc::clone(pod))
     }
 
     /// How long the preemptor may wait. A member of a pod group never waits, since the capacity that the rest of the group needs
@@ -259,5 +270,16 @@ mod tests {
             old = new;
         }
         assert!(lock(&waits.indexes).nominated.is_empty());
+    }
+
+    #[test]
+    fn a_nominee_is_named_only_within_its_namespace() {
+        for (namespace, expected) in [("shop", ["shop", "urgent"]), ("bank", ["", ""])] {
+            let waits = PreemptorWaits::new(Store::synced_with(Vec::new()));
+            let new = Some(preemptor(&json!({"metadata": {"namespace": namespace}})));
+            waits.pod_changed(&Change { old: None, new }, at(0));
+            let found = waits.nominees(&pod(&json!({}))).remove(0);
+            assert_eq!([found.namespace, found.name], expected);
+        }
     }
 }

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::decide::{Decision, PreemptionVerdict, VictimDeletion, decide, nominated_node, retry_after};
+use super::decide::{Decision, PreemptionVerdict, VictimDeletion, decide, retry_after};
 use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -159,27 +159,15 @@ impl Webhook {
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/scheduler/framework/preemption/executor.go>
     fn spare_successor(&self, preemption: &Preemption) -> Value {
         let message = "the preempted pod of this name is gone";
-        if self
-            .preemptor(preemption)
-            .is_some_and(|pod| nominated_node(&pod).is_some())
-        {
+        if self.waits.preemptor(preemption).is_some() {
             denied(409, "Conflict", message)
         } else {
             not_found(message)
         }
     }
 
-    fn preemptor(&self, preemption: &Preemption) -> Option<Arc<Pod>> {
-        let pod = self
-            .context
-            .stores
-            .pods
-            .get(&preemption.namespace, &preemption.name);
-        pod.filter(|pod| pod.uid() == preemption.uid)
-    }
-
     fn is_stalled(&self, preemption: &Preemption, since: Timestamp) -> bool {
-        let preemptor = self.preemptor(preemption);
+        let preemptor = self.waits.preemptor(preemption);
         preemptor.is_some_and(|preemptor| self.waits.is_stalled(&preemptor, since))
     }
 
@@ -214,14 +202,10 @@ impl Webhook {
                 && (REQUESTER.is_requester(request) || REQUESTER.is_locked_out(request))
                 && Preemption::of(request).as_ref() == Some(preemption)
         });
-        let Preemption {
-            namespace,
-            name,
-            deadline,
-            ..
-        } = preemption;
         let message = format!(
-            "the pod's interceptors run until {deadline} at the latest; pod {namespace}/{name} waits"
+            "the pod's interceptors run until {} at the latest; {} waits",
+            preemption.deadline,
+            preemption.preemptor()
         );
         if !is_recorded {
             let target = PodToRequest::of(&pod.metadata, &self.context.labels);

@@ -78,6 +78,10 @@ spec:
     - --tls-private-key-file=/etc/drydock/serving/tls.key
     {{- if $etcd }}
     {{- include "drydock.etcdFlags" . | nindent 4 }}
+    {{- if and (lt (int .Values.etcd.quotaGiB) 2) (not (contains "--storage-object-bytes-limit" (toString .Values.apiserver.extraArgs))) }}
+    # The shares of namespaces must apply before etcd is full. The default fits a quota of 2 GiB or more.
+    - --storage-object-bytes-limit=768Mi
+    {{- end }}
     {{- else }}
     # A directory below the volume, which the server creates for itself alone (mode 0700).
     - --data-dir=/var/lib/drydock/data

@@ -144,6 +144,22 @@ fn what_a_replacement_preempts_is_harmed_by_the_drain() {
 }
 
 #[test]
+fn an_event_names_a_preemptor_only_within_its_namespace() {
+    for (namespace, expected) in [("shop", "shop/web"), ("sho", "another namespace")] {
+        let mut world = World::after_surge(&["low.1"]);
+        world.lose("low.1", None, vec![world.affected_workload("web.2", None)], 105);
+        for harm in world.history.drains.iter_mut().flat_map(|drain| &mut drain.harms) {
+            (harm.workload.namespace, harm.is_unconfirmed) = (namespace.to_owned(), false);
+        }
+        let note = world.history.take_due_events(1).remove(0).note;
+        assert!(
+            note.ends_with(&format!("a pod of {expected} needed room.")),
+            "{note}"
+        );
+    }
+}
+
+#[test]
 fn a_replacement_that_is_preempted_leaves_its_workload_down() {
     let mut world = World::after_surge(&[]);
     world.lose(

@@ -2,7 +2,6 @@
 //! and of etcd, by a delay at most, and nothing acknowledged is lost.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -58,11 +57,7 @@ async fn check(endpoint: &Endpoint, expected: &BTreeMap<String, u64>, what: &str
 #[ignore = "slow: make test-all"]
 async fn a_member_that_is_gone_is_an_event_of_the_cluster() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let rights = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/etcd/rbac.yaml");
     let kubectl = cluster.kubectl();
-    kubectl
-        .ok(&["apply", "--server-side", "-f", &rights.display().to_string()])
-        .await?;
     let members = Etcd::start(3, &[Etcd::NO_FSYNC]).await?;
     let flags = members.server_flags();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -74,7 +69,7 @@ async fn a_member_that_is_gone_is_an_event_of_the_cluster() -> Result<()> {
             "get",
             "events",
             "-n",
-            "default",
+            "kube-system",
             "-o",
             "jsonpath={.items[*].message}",
             &selector,

@@ -15,12 +15,12 @@ use crate::fixture::{
 };
 
 /// The name of the workload, of its hook and of its CronJob.
-pub(super) const DB: &str = "db";
+pub(crate) const DB: &str = "db";
 
-pub(super) struct App {
+pub(crate) struct App {
     scope: Scope,
     /// Has the role `edit` in the namespace, and nothing else.
-    pub(super) tenant: Caller,
+    pub(crate) tenant: Caller,
     /// A revision from before the first eviction.
     since: String,
 }
@@ -33,7 +33,7 @@ impl Deref for App {
     }
 }
 
-pub(super) fn hook(name: &str, spec: Value) -> Value {
+pub(crate) fn hook(name: &str, spec: Value) -> Value {
     let base = json!({"podSelector": {"matchLabels": {"app": DB}}, "timeoutSeconds": 600});
     object("EvictionHook", name).spec(base).spec(spec)
 }
@@ -53,7 +53,7 @@ fn binding(role: &str, subject: &Value) -> Value {
 
 impl App {
     /// Adds the node `NAME-a` and the tenant.
-    pub(super) async fn new(cluster: &Cluster, scope: Scope) -> Result<Self> {
+    pub(crate) async fn new(cluster: &Cluster, scope: Scope) -> Result<Self> {
         let user = format!("{}-owner", scope.name);
         scope.add_node(node(&format!("{}-a", scope.name))).await?;
         scope
@@ -82,7 +82,7 @@ impl App {
         Ok(pods)
     }
 
-    pub(super) fn node(&self, suffix: &str) -> String {
+    pub(crate) fn node(&self, suffix: &str) -> String {
         format!("{}-{suffix}", self.name)
     }
 
@@ -95,7 +95,7 @@ impl App {
     }
 
     /// Creates a hook as the tenant, and waits until the controller accepts it.
-    pub(super) async fn install(&self, hook: Value) -> Result<String> {
+    pub(crate) async fn install(&self, hook: Value) -> Result<String> {
         let path = self.own(hook).await?;
         self.becomes(&path, "Accepted").await?;
         Ok(path)
@@ -143,12 +143,12 @@ impl App {
         self.until(&request_of(pod), says).await
     }
 
-    pub(super) async fn evicted(&self, pod: &Value) -> Result<Value> {
+    pub(crate) async fn evicted(&self, pod: &Value) -> Result<Value> {
         self.becomes(&request_of(pod), "Evicted").await
     }
 
     /// Fails if the pod is gone or terminating.
-    pub(super) async fn stays(&self, pod: &Value) -> Result<()> {
+    pub(crate) async fn stays(&self, pod: &Value) -> Result<()> {
         let now = self.get(&path_of(pod)).await?;
         ensure!(
             now["metadata"]["uid"] == pod["metadata"]["uid"] && !is_terminating(&now),

@@ -1,7 +1,7 @@
 //! EvictionHooks with the real controller manager and scheduler, under the shipped roles. A tenant with only the role `edit`
 //! creates each hook.
 
-mod app;
+pub(crate) mod app;
 mod budgets;
 mod canceled;
 mod changes;

@@ -136,6 +136,8 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["/admit/"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
+    ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}}", &["bytes-limit=768Mi"], &[]),
+    ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}, apiserver: {extraArgs: [--storage-object-bytes-limit=1Mi]}}", &["bytes-limit=1Mi"], &["768Mi"]),
     ("{surge: {argoRollouts: false}}", &[], &["- --surge-argo-rollouts"]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
     ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),

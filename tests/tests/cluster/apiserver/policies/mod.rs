@@ -400,7 +400,7 @@ async fn a_policy_that_cannot_be_compiled_is_refused_and_reported() -> Result<()
         "{outcome:?}"
     );
     eventually("an event names it", TIMEOUT, async || {
-        let path = "/apis/events.k8s.io/v1/namespaces/default/events";
+        let path = "/apis/events.k8s.io/v1/namespaces/kube-system/events";
         let events = host.get(path).await?.expect(200)?;
         let mut events = events["items"].as_array().into_iter().flatten();
         let is_named =
