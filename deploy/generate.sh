@@ -48,7 +48,7 @@ generate chart/README.md chart/values.yaml awk -f "$deploy/values-table.awk" "$d
 # The kustomization must also apply on GKE, which restricts FlowSchemas.
 generate base/drydock.yaml chart render --set flowSchema=false
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
-plain bridge.mode=off rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
+plain bridge.mode=off rbac/{accounts,apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
   certificates/cert-manager network/policy flowcontrol/flowschema
 # The released quota: a larger database than the new one allows would stop taking writes.
 plain bridge.mode=off,storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,certificates/cert-manager}

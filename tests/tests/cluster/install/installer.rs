@@ -30,7 +30,7 @@ pub(super) const CORDONED: &str = "evictionrequest.coordination.k8s.io/cordoned"
 const INSTALLER: &str = "drydock-installer";
 pub(super) const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
 pub(super) const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
-const WEBHOOK: &str =
+pub(super) const WEBHOOK: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
 const OTHER_WEBHOOKS: [&str; 3] = [
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-own-evictions",

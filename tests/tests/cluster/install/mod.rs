@@ -1,5 +1,6 @@
 //! What is shipped in `deploy/`, the installer, and the pages that describe them.
 
+mod accounts;
 mod chart;
 mod drained_nodes;
 pub(crate) mod installer;
