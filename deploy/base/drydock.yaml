@@ -100,6 +100,11 @@ rules:
 - apiGroups: [karpenter.sh]
   resources: [nodeclaims]
   verbs: [get]
+# The secret paths at which it answers.
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [validatingwebhookconfigurations]
+  resourceNames: [drydock-eviction-bridge, drydock-own-evictions]
+  verbs: [list, watch]
 ---
 # This role owns the APIServices: when it is deleted, the garbage collector deletes them.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1303,10 +1308,12 @@ metadata:
   labels: {app.kubernetes.io/part-of: drydock}
   annotations:
     admissions.enforcer/disabled: "true"
+    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: own-evictions.drydock.local
   clientConfig:
-    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/own-evictions}
+    # No path: drydock-installer writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   namespaceSelector:
@@ -1330,10 +1337,12 @@ metadata:
   # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
   annotations:
     admissions.enforcer/disabled: "true"
+    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:
-    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/evictions}
+    # No path: drydock-installer or deploy/bridge/secret.sh writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.

@@ -9,10 +9,12 @@ metadata:
   annotations:
     admissions.enforcer/disabled: "true"
     cert-manager.io/inject-ca-from: drydock-system/drydock-controller
+    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:
-    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/evictions}
+    # No path: drydock-installer or deploy/bridge/secret.sh writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.

@@ -135,8 +135,8 @@ rollouts:
     # A gate trusts an empty query result only if Prometheus has had data for this many seconds.
     warmUpSeconds: 180
 
-# The eviction bridge is a webhook that makes evictions by other programs, such as kubectl drain, wait for surges and interceptors. Warning: unless
-# you require client certificates, anybody who can reach the controller's port can cause the eviction of the pods that the bridge handles. See
+# The eviction bridge is a webhook that makes evictions by other programs, such as kubectl drain, wait for surges and interceptors. It answers
+# only at a secret path, which the installer writes into the webhook's configuration. See
 # docs/integrations/eviction-bridge.md.
 bridge:
   # Which evictions the bridge handles. off: none. drains: evictions from nodes that are being drained. all: every eviction, including those by the

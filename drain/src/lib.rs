@@ -33,6 +33,7 @@
 //! # Drains by other programs
 //!
 //! - [`node_drain`]: who drains a node, and the deadlines that follow.
+//! - [`webhooks`]: the controller's webhooks, and the secret in their paths.
 //! - [`time_limit`]: how a drain's time limit is divided among surges, hooks and grace periods.
 //! - [`cordoned_label`]: the label that keeps Drydock's controllers off a node that another program drains.
 //!
@@ -115,5 +116,6 @@ pub mod time_limit;
 pub mod times;
 pub mod trim;
 pub mod wait_hooks;
+pub mod webhooks;
 pub mod work;
 pub mod workloads;

@@ -69,7 +69,7 @@ impl ProbeResult {
         if code == 404 && lacks_pod && rejecting_webhook(&message).is_none() {
             Self::Bypassed
         } else {
-            Self::Unknown(format!("{message} ({code})"))
+            Self::Unknown(format!("{} ({code})", crate::webhooks::without_secrets(&message)))
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct RunFlags {
     /// Where the certificates come from.
     #[arg(long, value_enum, default_value = "self-managed")]
     pub(crate) certificates: Mode,
-    /// Also manage the certificate and the caBundle of the controller's webhooks.
+    /// Also manage the certificate, the caBundle and the secret paths of the controller's webhooks.
     #[arg(long)]
     pub(crate) bridge: bool,
     /// Also issue certificates for this many members of the bundled etcd, and for its client.

@@ -1,4 +1,4 @@
-//! What can go wrong. A message includes its cause, since it is also shown in events and by `/readyz`.
+//! What can go wrong. A message includes its cause, since it is also shown in events.
 
 /// Why a command or one of its steps failed.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,11 @@ impl Health {
     pub(crate) fn respond(&self, path: &str) -> Response<String> {
         let (status, body) = match path {
             "/readyz" if !self.problems.is_empty() => {
-                (StatusCode::SERVICE_UNAVAILABLE, self.problems.join("\n"))
+                // Anybody may ask, and a problem can name objects.
+                (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "not ready: see the log".to_owned(),
+                )
             }
             "/readyz" | "/livez" => (StatusCode::OK, "ok".to_owned()),
             "/metrics" => (

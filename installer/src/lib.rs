@@ -1,5 +1,5 @@
-//! What manifests cannot do for an installation: issue and rotate certificates, register the API once it works, stand in for it
-//! during an outage, label drained nodes, and clean up.
+//! What manifests cannot do for an installation: issue and rotate certificates, write the webhooks' secret paths, register the API
+//! once it works, stand in for it during an outage, label drained nodes, and clean up.
 //!
 //! It is a program of its own so that neither the server nor the controller has permissions on Secrets or API registration.
 
@@ -16,6 +16,7 @@ mod registration;
 mod run;
 mod stand_in;
 mod uninstall;
+mod webhook_paths;
 
 pub use self::args::Arguments;
 use self::args::Command;

@@ -1,6 +1,7 @@
 //! Finds the objects that point kube-apiserver at this installation: its `APIService`s and its webhooks.
 
 use drydock_drain::stand_in;
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_proto::kinds::GROUP;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration, WebhookClientConfig,
@@ -17,12 +18,6 @@ use crate::{CONTROLLER, Error, SERVER};
 const STORAGE_VERSION: &str = "v1alpha3";
 /// The versions and their priorities, below the 15 of the host's `v1`, which must stay preferred for Lease clients.
 pub(crate) const VERSIONS: [(&str, i32); 2] = [(STORAGE_VERSION, 10), ("v1alpha1", 5)];
-const VALIDATING: [&str; 3] = [
-    "drydock-eviction-bridge",
-    "drydock-own-evictions",
-    "drydock-preemption",
-];
-const MUTATING: &str = "drydock-daemonset-gate";
 
 pub(crate) fn name_of(version: &str) -> String {
     format!("{version}.{GROUP}")
@@ -126,10 +121,14 @@ impl Webhooks {
 
 pub(crate) async fn own_webhooks(host: &Host) -> Result<Vec<Webhooks>, Error> {
     let mut found = Vec::new();
-    for name in VALIDATING {
-        found.extend(host::get(&host.all(), name).await?.map(Webhooks::Validating));
+    for webhook in AdmissionWebhook::ALL {
+        let name = webhook.configuration;
+        found.extend(if webhook.is_mutating {
+            host::get(&host.all(), name).await?.map(Webhooks::Mutating)
+        } else {
+            host::get(&host.all(), name).await?.map(Webhooks::Validating)
+        });
     }
-    found.extend(host::get(&host.all(), MUTATING).await?.map(Webhooks::Mutating));
     found.retain(|configuration| {
         configuration.clients().iter().all(|(_, client)| {
             let service = client.service.as_ref();

@@ -17,7 +17,7 @@ use crate::health::Health;
 use crate::host::{self, Host};
 use crate::registration::{self, Registration};
 use crate::stand_in::StandIn;
-use crate::{Error, INSTALLER, listener, node_labels, registered, uninstall};
+use crate::{Error, INSTALLER, listener, node_labels, registered, uninstall, webhook_paths};
 
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -90,7 +90,11 @@ async fn reconcile_for_ever(
         .fold(IDLE_INTERVAL, Duration::min);
     loop {
         let now = SystemClock.now();
-        let mut outcomes = join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await;
+        let mut outcomes = Vec::new();
+        if flags.bridge {
+            outcomes.push(webhook_paths::reconcile(host).await);
+        }
+        outcomes.extend(join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await);
         let warning = stand_in.load_certificate().await.err();
         let can_stand_in = stand_in.can_serve();
         let versions = join_all(

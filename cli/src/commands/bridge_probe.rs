@@ -88,6 +88,7 @@ async fn send(session: &Session, namespace: &str) -> kube::Result<(ProbeResult, 
         .filter_map(|one| one.to_str().ok());
     let mut status: Status = serde_json::from_slice(&body).unwrap_or_default();
     status.code = code;
+    status.message = drydock_drain::webhooks::without_secrets(&status.message);
     Ok((ProbeResult::of(code, warnings, &body), status))
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::pod_fields;
 use drydock_drain::self_test::NAMESPACE_FLAG;
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::placement::{Pinned, Placement, Volumes};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
@@ -159,8 +160,21 @@ fn reachability(facts: &Facts) -> Finding {
             format!("No controller is ready to serve the webhook {WEBHOOK}."),
             facts.unready_controller(),
         ).follows_outage(true),
+        // A controller that has answered without a secret is of an older release.
+        (true, true) if lacks_secret(facts) && !matches!(facts.is_bridge_reached, Ok(Some(true))) => CHECK.failed(
+            format!("The path of the webhook {WEBHOOK} has no secret, so the controller rejects its calls. {UNPROTECTED}"),
+            scheduling::write_secret(),
+        ),
         (true, true) => probed(facts),
     }
+}
+
+fn lacks_secret(facts: &Facts) -> bool {
+    webhook(facts).is_some_and(|one| {
+        AdmissionWebhook::EVICTIONS
+            .secret_path(&one.client_config)
+            .is_none()
+    })
 }
 
 fn reapply(facts: &Facts) -> Fix {
@@ -241,7 +255,6 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
     let service = webhook.client_config.service.as_ref().filter(|service| {
         (service.namespace.as_str(), service.name.as_str()) == (facts.namespace.as_str(), CONTROLLER)
             && service.port.is_none_or(|port| port == 443)
-            && service.path.as_deref() == Some("/admit/evictions")
     });
     let objects = webhook
         .object_selector
@@ -259,7 +272,7 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
         (cause.to_owned(), remove("objectSelector"))
     } else if service.is_none() {
         let cause = format!(
-            "The webhook does not call the path /admit/evictions on port 443 of the Service {}/{CONTROLLER}.",
+            "The webhook does not call port 443 of the Service {}/{CONTROLLER}.",
             facts.namespace
         );
         (cause, reapply(facts))

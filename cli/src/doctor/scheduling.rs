@@ -4,6 +4,7 @@
 //! Both fail open, so a broken one causes no error that a user would notice. Unlike the eviction webhook, they are not tested
 //! with a dry run: only a scheduler's deletion of a pod, or a new pod of a DaemonSet, would reach them.
 
+use drydock_drain::webhooks::AdmissionWebhook;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use super::{AnyWebhookConfig, Check, Facts, Finding, Fix, Read, WebhookFeature};
@@ -71,10 +72,33 @@ fn webhook(
     })
 }
 
+/// The remedy for a webhook whose path has no secret.
+pub(super) fn write_secret() -> Fix {
+    Fix::new(
+        "A running drydock-installer writes the secret within seconds. Without an installer, run this in Drydock's \
+         source directory:",
+        "deploy/bridge/secret.sh".to_owned(),
+    )
+}
+
 fn served(facts: &Facts, feature: &WebhookFeature, configuration: &AnyWebhookConfig) -> Finding {
     let WebhookFeature {
         check, name, effect, ..
     } = *feature;
+    let mut known = AdmissionWebhook::ALL
+        .into_iter()
+        .filter(|one| one.configuration == name);
+    if known.any(|known| {
+        configuration
+            .webhooks
+            .iter()
+            .any(|one| known.secret_path(&one.client_config).is_none())
+    }) {
+        return check.failed(
+            format!("The path of the webhook {name} has no secret, so {effect}."),
+            write_secret(),
+        );
+    }
     let slices = match &facts.controller_endpoints {
         Ok(slices) => slices,
         Err(error) => return check.unread(&format!("The endpoints of the webhook {name}"), error),

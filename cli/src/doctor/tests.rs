@@ -11,6 +11,7 @@ mod released;
 mod stores;
 mod volume;
 
+use drydock_drain::webhooks::AdmissionWebhook;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -698,17 +699,28 @@ fn endpoints(is_ready: bool) -> Vec<EndpointSlice> {
     typed(json!([{"endpoints": [{"conditions": {"ready": is_ready}}]}]))
 }
 
+#[test]
+fn a_webhook_without_a_secret_fails() {
+    let mut facts = installed(issue(HOST, 2036));
+    enable_scheduling(&mut facts);
+    facts.scheduling[1].1 = Ok(typed(
+        json!({"webhooks": [{"clientConfig": {"service": {"name": SERVER}}}]}),
+    ));
+    let statuses = super::scheduling::check(&facts).into_iter().map(|one| one.status);
+    assert!(statuses.eq([Status::Ok, Status::Failed]));
+}
+
 /// Turns on the webhooks for preemptions and for the DaemonSet gate, with a valid configuration and a ready endpoint.
 fn enable_scheduling(facts: &mut Facts) {
     let controller = facts.workloads.as_mut().unwrap()[1].spec.template.spec.as_mut();
     controller.unwrap().containers[0].args = typed(json!(["--preemption-bridge", "--daemonset-gate"]));
     let ca = &facts.secrets[SECRET].as_ref().unwrap().as_ref().unwrap().data.ca;
     // Name the server's Service, because all components of the fixture share the server's certificate.
-    let client = json!({"caBundle": ca, "service": {"name": SERVER}});
+    let client = |webhook: AdmissionWebhook| json!({"caBundle": ca, "service": {"name": SERVER, "path": webhook.path(1)}});
     let by_scheduler =
         json!({"expression": r#"request.userInfo.username in ["system:kube-scheduler","batch"]"#});
-    let preemption = json!({"webhooks": [{"clientConfig": client, "matchConditions": [by_scheduler]}]});
-    let gate = json!({"webhooks": [{"clientConfig": client, "reinvocationPolicy": "Never"}]});
+    let preemption = json!({"webhooks": [{"clientConfig": client(AdmissionWebhook::PREEMPTIONS), "matchConditions": [by_scheduler]}]});
+    let gate = json!({"webhooks": [{"clientConfig": client(AdmissionWebhook::DAEMON_SET_PODS), "reinvocationPolicy": "Never"}]});
     facts.scheduling = vec![(PREEMPTION, Ok(typed(preemption))), (GATE, Ok(typed(gate)))];
     facts.controller_endpoints = Ok(endpoints(true));
 }

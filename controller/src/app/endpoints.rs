@@ -2,13 +2,14 @@
 //! webhook, or else to the health checks and metrics.
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
 use crate::app::health::Health;
 use crate::cache::own_pod::OwnPod;
-use crate::registry::SecurePort;
+use crate::integrations::admission::response;
+use crate::registry::{Dispatch, SecurePort};
 use crate::runtime::listener::{Peer, Respond};
 
 /// The handlers of the HTTPS port.
@@ -23,12 +24,17 @@ pub struct Endpoints {
 
 impl Respond for Endpoints {
     async fn respond(&self, request: Request<Incoming>, peer: &Peer) -> Response<Full<Bytes>> {
-        match self.port.route(request.uri().path()) {
-            Some(handler) => {
+        match self.port.dispatch(request.uri().path()) {
+            Dispatch::Handler(handler) => {
                 self.health.note_admission_review();
                 handler(request, peer.clone()).await
             }
-            None => self.health.handle(&request).await,
+            // An HTTP error is no denial: the webhook's failure policy applies, which as shipped admits the operation.
+            Dispatch::Forbidden => response(
+                StatusCode::FORBIDDEN,
+                "the path lacks the webhook's secret\n".to_owned(),
+            ),
+            Dispatch::Unknown => self.health.handle(&request).await,
         }
     }
 

@@ -82,7 +82,17 @@ impl Health {
             "/livez" => (StatusCode::OK, TEXT, "ok".to_owned()),
             "/readyz" | "/healthz" => match self.why_not_ready() {
                 None => (StatusCode::OK, TEXT, "ok".to_owned()),
-                Some(text) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{text}\n")),
+                Some(text) => {
+                    // Anybody may ask, and the cause after a colon can name objects. The log has it.
+                    let lines = text
+                        .lines()
+                        .map(|line| line.split_once(": ").map_or(line, |(what, _)| what));
+                    (
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        TEXT,
+                        lines.flat_map(|line| [line, "\n"]).collect(),
+                    )
+                }
             },
             "/metrics" => {
                 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -160,10 +170,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(12)).await;
         let (status, _, text) = ready();
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(
-            text,
-            "the watch of nodes has failed for 12 s: nodes is forbidden (403)\n"
-        );
+        assert_eq!(text, "the watch of nodes has failed for 12 s\n");
         let text = health.respond(&Method::GET, "/metrics").2;
         for line in [
             "drydock_controller_watch_failing_seconds{resource=\"nodes\"} 12.0",

@@ -1,7 +1,7 @@
 //! What the webhooks on pods share: reading an `AdmissionReview` within limits, and writing the response.
 //!
-//! `WebhookEndpoint` does not authenticate its clients, so a review may be forged. A webhook that uses it may base its response
-//! on a review's content, but must not take that content as the evidence for a write. The eviction webhook has its own endpoint.
+//! Only a caller that knows the webhook's secret path gets here, but whoever may read webhook configurations knows it. So a webhook
+//! must not take a review's content as the evidence for a write. The eviction webhook has its own endpoint.
 
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ pub(super) fn write(uid: &str, mut answer: Value) -> String {
 }
 
 /// An HTTP response with this body. The content type is JSON if the status is 200, and plain text otherwise.
-pub(super) fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+pub(crate) fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let content_type = if status == StatusCode::OK {
         "application/json"
     } else {

@@ -1,6 +1,6 @@
 //! Support for programs that know nothing of EvictionRequests.
 
-mod admission;
+pub(crate) mod admission;
 pub mod balance;
 pub mod bridge;
 pub mod cluster_autoscaler;

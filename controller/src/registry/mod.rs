@@ -2,6 +2,7 @@
 //! to the [`Registry`].
 
 mod flags;
+mod secret_paths;
 mod secure_port;
 
 use std::any::{Any, TypeId, type_name};
@@ -9,15 +10,23 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::AllowedNames;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::Extensions;
+use http::{Extensions, Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
+};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use self::flags::{GoDuration, InvalidFlag};
-pub use self::secure_port::{ReadyGrace, SecurePort};
+use self::secret_paths::SecretPaths;
+pub use self::secure_port::{Dispatch, ReadyGrace, SecurePort};
 use crate::cache::context::Context;
 use crate::cache::decoding::Decoded;
 use crate::cache::own_pod::OwnPod;
@@ -26,6 +35,7 @@ use crate::runtime::api::{CALL_DEADLINE, Clients};
 use crate::runtime::informer::{Informer, ObjectKey};
 use crate::runtime::leader::LeaseAnnotations;
 use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::listener::Peer;
 use crate::runtime::recovery::WatchImportance;
 use crate::runtime::store_id::StoreId;
 use crate::runtime::sync::lock;
@@ -78,7 +88,7 @@ pub struct Registry {
 pub(crate) struct Registrations {
     /// The informers of the kinds that are not always watched. The key begins with the name of the watched type, so that watches
     /// start in the same order in every build.
-    watches: BTreeMap<(&'static str, TypeId), Box<dyn AnyInformer>>,
+    watches: BTreeMap<(&'static str, TypeId, Option<&'static str>), Box<dyn AnyInformer>>,
     shared: Extensions,
     pub(crate) leading: Vec<Task>,
     background: Vec<Task>,
@@ -116,7 +126,32 @@ impl Registry {
     /// The watch is optional, since an upgraded controller may run under older RBAC roles. The process keeps working if the watch
     /// fails, and `Store::unavailable` then says why the store cannot be trusted.
     pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
-        let key = (type_name::<K>(), TypeId::of::<K>());
+        self.watch_named(None)
+    }
+
+    /// Serves a webhook in every replica, to callers that know the path in the webhook's configuration.
+    pub fn serve_webhook<S, R>(
+        &mut self,
+        webhook: AdmissionWebhook,
+        service: S,
+        respond: fn(Arc<S>, Request<Incoming>, Peer) -> R,
+    ) where
+        S: Send + Sync + 'static,
+        R: Future<Output = Response<Full<Bytes>>> + Send + 'static,
+    {
+        let name = Some(webhook.configuration);
+        let paths = if webhook.is_mutating {
+            SecretPaths::follow(webhook, self.watch_named::<MutatingWebhookConfiguration>(name))
+        } else {
+            SecretPaths::follow(webhook, self.watch_named::<ValidatingWebhookConfiguration>(name))
+        };
+        self.secure_port.webhooks.insert(webhook.route, paths);
+        self.secure_port.serve(webhook.route, service, respond);
+    }
+
+    /// As [`Self::watch`], for only the object of this name if there is one.
+    fn watch_named<K: Cached>(&mut self, name: Option<&'static str>) -> &mut Informer<K> {
+        let key = (type_name::<K>(), TypeId::of::<K>(), name);
         let informer = self.registrations.watches.entry(key).or_insert_with(|| {
             let (informer, store) = Informer::new(K::trim);
             lock(&self.context.stores.registered).push(Arc::new(store));
@@ -126,7 +161,7 @@ impl Registry {
             } else {
                 &servers.host
             };
-            Box::new(informer.of_server(server, WatchImportance::Optional))
+            Box::new(informer.named(name).of_server(server, WatchImportance::Optional))
         });
         let informer: &mut dyn Any = &mut **informer;
         informer

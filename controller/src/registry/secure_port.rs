@@ -14,6 +14,7 @@ use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
+use super::secret_paths::SecretPaths;
 use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::api::Clients;
 use crate::runtime::listener::Peer;
@@ -67,17 +68,35 @@ impl ReadyGrace {
     }
 }
 
+/// Who responds to a request.
+pub enum Dispatch<'a> {
+    /// The handler of a route.
+    Handler(&'a Handler),
+    /// Nobody: the request is for a webhook, and lacks its secret.
+    Forbidden,
+    /// No route has this path.
+    Unknown,
+}
+
+impl std::fmt::Debug for Dispatch<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Dispatch")
+    }
+}
+
 /// The routes and settings of the secure port.
 pub struct SecurePort {
     /// The API clients for handlers. Their writes are sent even if this replica is not the leader.
     pub clients: Clients,
-    /// Checks bearer tokens. The port does not check the callers of a route: that is up to the route's handler.
+    /// Checks bearer tokens. The port checks only the callers of webhooks. Any other route's handler must check its own.
     pub access: Arc<SecurePortAuthorizer>,
     /// The CA file that verifies client certificates. With `None`, clients are not asked for a certificate.
     pub client_authority: Option<PathBuf>,
     /// How long an essential watch may fail before the process turns unready, and so is removed from its Service.
     pub ready_grace: ReadyGrace,
     routes: BTreeMap<&'static str, Handler>,
+    /// For each route that is a webhook, the paths at which it answers.
+    pub(super) webhooks: BTreeMap<&'static str, Arc<SecretPaths>>,
 }
 
 impl std::fmt::Debug for SecurePort {
@@ -96,10 +115,11 @@ impl SecurePort {
             client_authority: None,
             ready_grace: READY_GRACE.into(),
             routes: BTreeMap::new(),
+            webhooks: BTreeMap::new(),
         }
     }
 
-    /// Serves a path, in every replica.
+    /// Serves a path, in every replica. For a webhook, use [`Registry::serve_webhook`](super::Registry::serve_webhook).
     pub fn serve<S, R>(
         &mut self,
         path: &'static str,
@@ -117,10 +137,22 @@ impl SecurePort {
     /// Whether any route is an admission webhook, which kube-apiserver calls.
     #[must_use]
     pub fn has_webhook(&self) -> bool {
-        self.routes.keys().any(|path| path.starts_with("/admit/"))
+        !self.webhooks.is_empty()
     }
 
-    /// The handler for this path, if there is one.
+    /// Who responds to a request for this path.
+    #[must_use]
+    pub fn dispatch(&self, path: &str) -> Dispatch<'_> {
+        let route = match self.webhooks.iter().find(|(_, paths)| paths.accepts(path)) {
+            Some((route, _)) => *route,
+            // kube-apiserver calls `/` while a configuration has no path.
+            None if path == "/" || path.starts_with("/admit/") => return Dispatch::Forbidden,
+            None => path,
+        };
+        self.route(route).map_or(Dispatch::Unknown, Dispatch::Handler)
+    }
+
+    /// The handler of this route, if there is one.
     #[must_use]
     pub fn route(&self, path: &str) -> Option<&Handler> {
         self.routes.get(path)

@@ -82,6 +82,8 @@ pub struct Informer<K> {
     is_same: fn(&K, &K) -> bool,
     /// The list being received, until it is complete.
     list: Objects<K>,
+    /// The name of the only object to watch.
+    name: Option<&'static str>,
 }
 
 impl<K: Debug> Debug for Informer<K> {
@@ -120,9 +122,17 @@ where
             trim,
             is_same: |_, _| false,
             list: HashMap::new(),
+            name: None,
         };
         let store = informer.store();
         (informer, store)
+    }
+
+    /// Watches only the object of this name, if there is one, so that RBAC can limit the watch to that object.
+    #[must_use]
+    pub const fn named(mut self, name: Option<&'static str>) -> Self {
+        self.name = name;
+        self
     }
 
     /// Makes a relist reuse the stored objects that have not changed, so that the relist does not double the store's memory.
@@ -222,15 +232,18 @@ where
         let api = Api::all(observed_client(client, Arc::clone(&self.health), move || {
             server.succeeded();
         }));
-        let streaming = watcher::Config::default().streaming_lists();
+        let mut paged = watcher::Config::default();
+        if let Some(name) = self.name {
+            paged = paged.fields(&format!("metadata.name={name}"));
+        }
+        let streaming = paged.clone().streaming_lists();
         match self.watch(&api, convert, streaming, cancel, true).await {
             WatchEnd::Cancelled => return,
             WatchEnd::StreamingFailed => {
                 tracing::info!(kind = %K::kind(&()), "the streaming list failed; listing in pages");
             }
         }
-        self.watch(&api, convert, watcher::Config::default(), cancel, false)
-            .await;
+        self.watch(&api, convert, paged, cancel, false).await;
     }
 
     async fn watch<W>(

@@ -74,14 +74,16 @@ impl ChartDefaults {
         this.flags
             .push(format!("--apiserver-kubeconfig={}", direct.display()));
         for mut object in objects {
-            if let Some(Value::Array(webhooks)) = object.get_mut("webhooks") {
-                webhooks.iter_mut().for_each(&adapt);
-                // Other tests leave a configuration of the chart's name behind, for namespaces of their own.
-                if let Some(Value::String(name)) = object.pointer_mut("/metadata/name") {
-                    name.push_str("-defaults");
-                }
+            let webhooks = object.get_mut("webhooks").and_then(Value::as_array_mut);
+            let is_webhook = webhooks.map(|all| all.iter_mut().for_each(&adapt)).is_some();
+            // Other tests leave a configuration of the chart's name behind, for namespaces of their own. It has the same path.
+            if !this.create(&object).await?
+                && is_webhook
+                && let Some(Value::String(name)) = object.pointer_mut("/metadata/name")
+            {
+                name.push_str("-defaults");
+                this.create(&object).await?;
             }
-            this.create(&object).await?;
         }
         Ok(this)
     }
@@ -103,9 +105,10 @@ impl ChartDefaults {
         }))
     }
 
-    async fn create(&mut self, object: &Value) -> Result<()> {
+    /// Returns whether the object is new.
+    async fn create(&mut self, object: &Value) -> Result<bool> {
         let Some((_, api, resource)) = KINDS.iter().find(|(kind, ..)| text(object, "/kind") == *kind) else {
-            return Ok(());
+            return Ok(false);
         };
         let collection = format!("{api}/{resource}");
         let response = self.admin.post(&collection, object).await?;
@@ -114,7 +117,7 @@ impl ChartDefaults {
             self.created
                 .push(format!("{collection}/{}", text(object, "/metadata/name")));
         }
-        Ok(())
+        Ok(response.status == 201)
     }
 
     /// The flags with which to start the controller.

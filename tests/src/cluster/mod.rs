@@ -47,4 +47,4 @@ pub use self::ports::Ports;
 pub use self::process::{Lifetime, Process, Processes};
 pub use self::sample_apiserver::SampleApiServer;
 pub use self::server::Server;
-pub use self::webhooks::Webhooks;
+pub use self::webhooks::{Webhooks, inject_path, secret_path};

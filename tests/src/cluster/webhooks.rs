@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use drydock_drain::webhooks::AdmissionWebhook;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -60,7 +61,26 @@ impl Webhooks {
     }
 }
 
-/// The objects of the chart under these arguments of Helm.
+/// The path of a webhook in all tests that run no installer.
+#[must_use]
+pub fn secret_path(webhook: AdmissionWebhook) -> String {
+    webhook.path(0x7e57)
+}
+
+/// Does the installer's part, if the object is one of the controller's webhook configurations: gives it its [`secret_path`].
+pub fn inject_path(object: &mut Value) {
+    let name = object.pointer("/metadata/name").and_then(Value::as_str);
+    let webhook = AdmissionWebhook::ALL
+        .into_iter()
+        .find(|one| name == Some(one.configuration));
+    if let Some(webhook) = webhook
+        && let Some(Value::Object(service)) = object.pointer_mut("/webhooks/0/clientConfig/service")
+    {
+        service.insert("path".to_owned(), secret_path(webhook).into());
+    }
+}
+
+/// The objects of the chart under these arguments of Helm, with the paths of their webhooks.
 pub(super) async fn template(arguments: &[String]) -> Result<Vec<Value>> {
     let mut command = Command::new(helm().await?);
     command.args([
@@ -80,7 +100,11 @@ pub(super) async fn template(arguments: &[String]) -> Result<Vec<Value>> {
     let text = String::from_utf8(output.stdout)?;
     let documents = text.split("\n---\n");
     documents
-        .map(|document| Ok(serde_saphyr::from_str(document)?))
+        .map(|document| {
+            let mut object = serde_saphyr::from_str(document)?;
+            inject_path(&mut object);
+            Ok(object)
+        })
         .collect()
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_tests::calls::{APPLY_PATCH, Caller, MERGE_PATCH, STRATEGIC_PATCH};
 use drydock_tests::cluster::NAMESPACE;
 use drydock_tests::lock;
@@ -208,6 +209,9 @@ impl Front {
             .get(CONTENT_TYPE)
             .is_some_and(|it| it == APPLY_PATCH);
         match (method.as_str(), target.resource, target.subresource) {
+            ("GET", "validatingwebhookconfigurations", _) => {
+                return self.configurations(uri.query().unwrap_or_default());
+            }
             ("POST", "bindings", _) => return self.bind(target.namespace, &body()).await,
             ("POST", "pods", "eviction") if user != CONTROLLER => {
                 if let Some(rejection) = self.review(target, &request, body()).await {
@@ -252,6 +256,39 @@ impl Front {
             _ => {}
         }
         self.forward(user, request).await
+    }
+
+    /// A list or a watch of a webhook configuration by its name. Only the bridge's exists, and it never changes.
+    fn configurations(&self, query: &str) -> Reply {
+        let object = |metadata: Value| {
+            json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration", "metadata": metadata})
+                .with(json!({"metadata": {"resourceVersion": "1"}}))
+        };
+        let name = AdmissionWebhook::EVICTIONS.configuration;
+        let found = query
+            .contains(name)
+            .then(|| object(json!({"name": name})).with(json!({"webhooks": [self.webhook]})));
+        if !query.contains("watch=true") {
+            return reply(
+                200,
+                &json!({"metadata": {"resourceVersion": "1"}, "items": Vec::from_iter(found)}),
+            );
+        }
+        let end = object(json!({"annotations": {"k8s.io/initial-events-end": "true"}}));
+        let mut events: Vec<_> = found
+            .map(|found| ("ADDED", found))
+            .into_iter()
+            .chain([("BOOKMARK", end)])
+            .collect();
+        events.retain(|_| query.contains("sendInitialEvents=true"));
+        let frames = events.into_iter().map(|(kind, object)| {
+            Ok(hyper::body::Frame::data(Bytes::from(format!(
+                "{}\n",
+                json!({"type": kind, "object": object})
+            ))))
+        });
+        let frames = futures_util::StreamExt::chain(stream::iter(frames), stream::pending());
+        Response::new(StreamBody::new(frames).boxed_unsync())
     }
 
     /// The response, if the server has no part in it.

@@ -18,7 +18,7 @@ pub(super) fn enable(facts: &mut Facts, patch: &Value) {
     facts.pods.as_mut().unwrap().push(typed(pod(CONTROLLER)));
     // Issue a wildcard certificate, because all components of the fixture share one certificate.
     let data = issue("*.ops.svc", 2036);
-    let service = json!({"namespace": "ops", "name": CONTROLLER, "port": 443, "path": "/admit/evictions"});
+    let service = json!({"namespace": "ops", "name": CONTROLLER, "port": 443, "path": drydock_drain::webhooks::AdmissionWebhook::EVICTIONS.path(1)});
     let webhook = json!({
         "clientConfig": {"caBundle": data.ca, "service": service},
         "rules": [{"apiGroups": [""], "apiVersions": ["*"], "resources": ["pods/eviction"], "operations": ["CREATE"]}],
@@ -56,8 +56,8 @@ fn an_unreached_bridge_fails_with_the_cause_that_its_configuration_shows() {
             "path: /webhooks/0/objectSelector",
         ),
         (
-            json!({"clientConfig": {"service": {"path": "/other"}}}),
-            "/admit/evictions",
+            json!({"clientConfig": {"service": {"path": "/admit/evictions"}}}),
+            "deploy/bridge/secret.sh",
         ),
         (json!({"clientConfig": {"service": {"port": 8443}}}), "port 443"),
         (

@@ -13,6 +13,9 @@ use drydock_drain::surge::ArgoRollout;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::{Bytes, Frame};
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
+};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolumeClaim, Pod, Service};
@@ -80,6 +83,7 @@ fn kinds() -> Vec<Kind> {
             "interceptors": [{"name": DEPLOYMENT_INTERCEPTOR, "activationTime": time}],
         },
     });
+    let webhooks = json!({"webhooks": [{"clientConfig": {"service": {"path": "/admit/evictions/0"}}}]});
     vec![
         kind::<Pod>(
             true,
@@ -103,6 +107,8 @@ fn kinds() -> Vec<Kind> {
             false,
             json!({"metadata": {"labels": labels}, "status": {"conditions": ready}}),
         ),
+        kind::<MutatingWebhookConfiguration>(false, webhooks.clone()),
+        kind::<ValidatingWebhookConfiguration>(false, webhooks),
         kind::<PriorityClass>(false, json!({})),
         kind::<VolumeAttachment>(false, json!({"spec": {"nodeName": "web"}})),
         kind::<EvictionInterceptor>(false, json!({"spec": {"interceptorName": "a.example.com"}})),

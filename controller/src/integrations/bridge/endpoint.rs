@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drydock_drain::webhooks::AdmissionWebhook;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Body;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::metrics::BridgeMetrics;
 use super::observe::READ_TIMEOUT;
 use super::review::{self, EvictionReview};
-use super::{Bridge, OWN_PODS_PATH, ReviewError};
+use super::{Bridge, ReviewError};
 use crate::integrations::admission::{InvalidReview, response};
 use crate::runtime::listener::Peer;
 
@@ -100,7 +101,10 @@ impl Bridge {
         B: Body<Data: Send, Error: std::error::Error + Send + Sync + 'static> + Send,
     {
         self.authorize_client(peer)?;
-        let is_own_pod = request.uri().path() == OWN_PODS_PATH;
+        let is_own_pod = request
+            .uri()
+            .path()
+            .starts_with(AdmissionWebhook::OWN_EVICTIONS.route);
         let _permit = self.body_permits.take(peer.address).await;
         let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
         let body = body.map_err(|_| BadRequest::Body)?.to_bytes();

@@ -62,6 +62,7 @@ use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::request_labels::BRIDGE_MANAGER;
+use drydock_drain::webhooks::AdmissionWebhook;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -98,10 +99,8 @@ pub const REQUESTER: ExpiringRequester = ExpiringRequester {
     manager: BRIDGE_MANAGER,
     annotation: EVICTION_BRIDGE_ANNOTATION,
 };
-/// The path that the webhook configuration names.
-pub const PATH: &str = "/admit/evictions";
-/// The path of the webhook for Drydock's own pods. As shipped, it gets only the evictions of drydock-apiserver's pods.
-pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
+/// The route of the webhook, without its secret.
+pub const PATH: &str = AdmissionWebhook::EVICTIONS.route;
 /// How long a watch that the controller depends on may fail before a replica that serves the bridge reports itself unready, and
 /// so leaves the Service.
 ///

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting, is_being_drained};
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::dns_label_errors;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Node;
@@ -15,9 +16,7 @@ use super::leaderless::LeaderlessTimer;
 use super::metrics::BridgeMetrics;
 use super::record::is_recorded;
 use super::server::PROBE_INTERVAL;
-use super::{
-    Bridge, Mode, OWN_PODS_PATH, Options, PATH, READY_GRACE, REQUESTER, outcomes, record, self_test, upkeep,
-};
+use super::{Bridge, Mode, Options, READY_GRACE, REQUESTER, outcomes, record, self_test, upkeep};
 use crate::controllers::nodemaintenance::own_pods::exemptions;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
@@ -54,8 +53,8 @@ pub struct Flags {
         value_name = "NAMES"
     )]
     eviction_bridge_unprotected_managers: Vec<String>,
-    /// Require callers of the webhook to present a client certificate from this CA. Without this flag, anybody who can
-    /// reach the port can call the webhook.
+    /// Require callers of the webhook to present a client certificate from this CA, in addition to the secret in the
+    /// webhook's path.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_CA_FILE", value_name = "FILE")]
     eviction_bridge_client_ca_file: Option<PathBuf>,
     /// The common names that the webhook accepts in client certificates, separated by commas. If empty, any name is
@@ -219,10 +218,9 @@ impl Flags {
                 cancel.run_until_cancelled(known.release_annotated_pods()).await;
             }
         });
-        let port = &mut registry.secure_port;
-        port.client_authority = client_authority;
-        for path in [PATH, OWN_PODS_PATH] {
-            port.serve(path, Arc::clone(&bridge), |bridge, request, peer| async move {
+        registry.secure_port.client_authority = client_authority;
+        for webhook in [AdmissionWebhook::EVICTIONS, AdmissionWebhook::OWN_EVICTIONS] {
+            registry.serve_webhook(webhook, Arc::clone(&bridge), |bridge, request, peer| async move {
                 Box::pin(bridge.respond(request, &peer)).await
             });
         }

@@ -4,11 +4,12 @@ use std::future::ready;
 use std::sync::Arc;
 
 use drydock_drain::scheduling_gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid_annotation};
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use super::release::{GateRemover, is_gated};
-use super::webhook::{PATH, Webhook};
+use super::webhook::Webhook;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::observe::DaemonSetGate;
 use crate::integrations::admission::WebhookEndpoint;
@@ -45,11 +46,14 @@ impl Register for Flags {
             context,
             rescued: registry.shared(),
         };
-        let port = &mut registry.secure_port;
-        port.serve(PATH, webhook, |webhook, request, peer| async move {
-            let answer = |review| ready(webhook.answer(&review));
-            webhook.endpoint.respond(request, &peer, answer).await
-        });
+        registry.serve_webhook(
+            AdmissionWebhook::DAEMON_SET_PODS,
+            webhook,
+            |webhook, request, peer| async move {
+                let answer = |review| ready(webhook.answer(&review));
+                webhook.endpoint.respond(request, &peer, answer).await
+            },
+        );
     }
 }
 

@@ -14,9 +14,6 @@ use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
 use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
 
-/// The path that the webhook configuration names.
-pub(super) const PATH: &str = "/admit/daemonset-pods";
-
 #[derive(Debug)]
 pub(super) struct Webhook {
     pub(super) endpoint: WebhookEndpoint,

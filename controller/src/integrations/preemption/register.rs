@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use drydock_drain::preemption::{PREEMPTION_ANNOTATION, WAIT_ANNOTATION};
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use kube::ResourceExt;
 
 use super::supervisor::Supervisor;
 use super::waits::{PreemptorWaits, wait_of};
-use super::webhook::{PATH, Webhook, check_version};
+use super::webhook::{Webhook, check_version};
 use crate::integrations::admission::WebhookEndpoint;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::registry::{Register, Registry};
@@ -81,11 +82,14 @@ fn register_webhook(registry: &mut Registry) -> Arc<PreemptorWaits> {
         waits: Arc::clone(&waits),
         can_wait,
     };
-    let port = &mut registry.secure_port;
-    port.serve(PATH, webhook, |webhook, request, peer| async move {
-        let answer = |review| webhook.answer(review);
-        webhook.endpoint.respond(request, &peer, answer).await
-    });
+    registry.serve_webhook(
+        AdmissionWebhook::PREEMPTIONS,
+        webhook,
+        |webhook, request, peer| async move {
+            let answer = |review| webhook.answer(review);
+            webhook.endpoint.respond(request, &peer, answer).await
+        },
+    );
     waits
 }
 

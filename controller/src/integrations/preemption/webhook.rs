@@ -32,8 +32,6 @@ const REVIEWS: LabeledCounter<1> = LabeledCounter::new(
     ["outcome"],
 );
 
-/// The path that the webhook configuration names.
-pub(super) const PATH: &str = "/admit/preemptions";
 /// How long a review waits for the preemptor's nomination. A scheduler that preempts synchronously writes the nomination only
 /// after the deletion, and so is delayed by this long.
 const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,11 +7,12 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: drydock-own-evictions
   labels: {app.kubernetes.io/part-of: drydock}
-  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true")) | nindent 4 }}
+  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true" "installer.drydock.local/inject-path" "true")) | nindent 4 }}
 webhooks:
 - name: own-evictions.drydock.local
   clientConfig:
-    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443, path: /admit/own-evictions}
+    # No path: drydock-installer writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   namespaceSelector:

@@ -12,6 +12,11 @@ rules:
 - apiGroups: [karpenter.sh]
   resources: [nodeclaims]
   verbs: [get]
+# The secret paths at which it answers.
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [validatingwebhookconfigurations]
+  resourceNames: [drydock-eviction-bridge, drydock-own-evictions]
+  verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

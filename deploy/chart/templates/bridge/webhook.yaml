@@ -6,11 +6,12 @@ metadata:
   name: drydock-eviction-bridge
   labels: {app.kubernetes.io/part-of: drydock}
   # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
-  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true")) | nindent 4 }}
+  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true" "installer.drydock.local/inject-path" "true")) | nindent 4 }}
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:
-    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443, path: /admit/evictions}
+    # No path: drydock-installer or deploy/bridge/secret.sh writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.

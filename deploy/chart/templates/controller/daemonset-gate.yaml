@@ -9,6 +9,11 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [patch]
+# The secret paths at which it answers.
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [drydock-daemonset-gate]
+  verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -31,11 +36,12 @@ metadata:
   name: drydock-daemonset-gate
   labels: {app.kubernetes.io/part-of: drydock}
   # Without this, AKS rewrites the namespaceSelector to leave out kube-system, where many DaemonSets are.
-  annotations: {admissions.enforcer/disabled: "true"}
+  annotations: {admissions.enforcer/disabled: "true", installer.drydock.local/inject-path: "true"}
 webhooks:
 - name: daemonset-gate.drydock.local
   clientConfig:
-    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443, path: /admit/daemonset-pods}
+    # No path: drydock-installer writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
   objectSelector:

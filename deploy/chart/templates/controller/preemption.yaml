@@ -13,6 +13,11 @@ rules:
 - apiGroups: [""]
   resources: [pods/status]
   verbs: [patch]
+# The secret paths at which it answers.
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [validatingwebhookconfigurations]
+  resourceNames: [drydock-preemption]
+  verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -35,11 +40,12 @@ metadata:
   name: drydock-preemption
   labels: {app.kubernetes.io/part-of: drydock}
   # Without this, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
-  annotations: {admissions.enforcer/disabled: "true"}
+  annotations: {admissions.enforcer/disabled: "true", installer.drydock.local/inject-path: "true"}
 webhooks:
 - name: preemption.drydock.local
   clientConfig:
-    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443, path: /admit/preemptions}
+    # No path: drydock-installer writes one that ends in a secret, and the controller answers at no other.
+    service: {namespace: {{ .Release.Namespace | quote }}, name: drydock-controller, port: 443}
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE], scope: Namespaced}
   namespaceSelector:

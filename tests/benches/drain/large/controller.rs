@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_tests::clients::{Connection, Protocol, RawClient, eventually};
-use drydock_tests::cluster::{Drydock, Lifetime, Part, Process};
+use drydock_tests::cluster::{Drydock, Lifetime, Part, Process, inject_path, secret_path};
 use drydock_tests::load::{Goal, Report, Unit, Usage, peak_bytes, resident_bytes, show};
 use futures_util::future::try_join_all;
 use http::header::CONTENT_TYPE;
@@ -34,6 +35,21 @@ pub(super) async fn measure(
     let mut row = |what: &str, goal, measured, beside: &[String]| {
         report.row(&format!("{nodes} nodes: {what}"), goal, measured, beside);
     };
+    // The controller reads its path there. Without rules, kube-apiserver never calls it.
+    let mut configuration = json!({
+        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": AdmissionWebhook::EVICTIONS.configuration},
+        "webhooks": [{
+            "name": "eviction-bridge.drydock.local", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+            "clientConfig": {"service": {"namespace": "drydock-system", "name": "drydock-controller"}},
+        }],
+    });
+    inject_path(&mut configuration);
+    drydock
+        .control_plane()
+        .admin()
+        .apply(&configuration.to_string())
+        .await?;
     let mut command = drydock.command_of(Part::Controller);
     command.args(flags).arg("--kubeconfig").arg(&proxy.kubeconfig);
     let folder = drydock.control_plane().folder().path();
@@ -158,7 +174,8 @@ fn review(pod: &Object) -> String {
 
 /// Whether the review is answered in time. The answer must be that the pod waits for its Deployment's interceptor.
 async fn post(connection: &mut Connection, review: &str) -> Result<bool> {
-    let request = Request::post("/admit/evictions").header(CONTENT_TYPE, "application/json");
+    let request =
+        Request::post(secret_path(AdmissionWebhook::EVICTIONS)).header(CONTENT_TYPE, "application/json");
     let started = Instant::now();
     let response = connection.send(request.body(review.to_owned())?).await?;
     if response.status() == StatusCode::GATEWAY_TIMEOUT {

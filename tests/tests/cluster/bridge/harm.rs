@@ -160,7 +160,7 @@ async fn a_pod_with_nothing_to_wait_for_passes_without_a_request() -> Result<()>
 #[tokio::test]
 async fn a_forged_review_does_not_shorten_the_grace_period() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let scope = cluster.scope("bridge-forged").await?;
+    let scope = bridged_scope(&cluster, "bridge-forged").await?;
     let web = deployment("web", 1)
         .intercepted_by(GUARD)
         .pod_spec(json!({"terminationGracePeriodSeconds": 30}));
@@ -170,10 +170,12 @@ async fn a_forged_review_does_not_shorten_the_grace_period() -> Result<()> {
         "uid": "forged", "resource": {"resource": "pods"}, "subResource": "eviction", "operation": "CREATE",
         "namespace": scope.name, "name": name(&web), "object": {"deleteOptions": {"gracePeriodSeconds": 1}},
     }});
+    // Whoever may read webhook configurations knows the path.
+    let path = drydock_tests::cluster::secret_path(drydock_drain::webhooks::AdmissionWebhook::EVICTIONS);
     let stranger = Caller::new(cluster.drydock.controller_client(None, Protocol::Http1)?);
     let forge = async {
         eventually("the request", TIMEOUT, async || {
-            stranger.post("/admit/evictions", &review).await?.expect(200)?;
+            stranger.post(&path, &review).await?.expect(200)?;
             scope.get(&request_of(&web)).await.map(Some)
         })
         .await?;

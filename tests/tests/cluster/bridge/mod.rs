@@ -59,6 +59,7 @@ async fn register(cluster: &Cluster) -> Result<()> {
 pub(crate) fn webhook(plane: &ControlPlane, port: u16, label: &str) -> Result<Value> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/bridge/webhook.yaml");
     let mut webhook: Value = serde_saphyr::from_str(&std::fs::read_to_string(path)?)?;
+    cluster::inject_path(&mut webhook);
     let authority = plane.pki().drydock.certificate();
     let one = &mut webhook["webhooks"][0];
     one["clientConfig"]["caBundle"] = json!(STANDARD.encode(authority));
@@ -96,7 +97,7 @@ async fn review(scope: &Scope, label: &str) -> Result<()> {
 }
 
 /// Waits until the bridge would hold the pod's eviction for this interceptor. A dry run shows that, and creates nothing.
-async fn would_wait(scope: &Scope, pod: &str, interceptor: &str) -> Result<()> {
+pub(crate) async fn would_wait(scope: &Scope, pod: &str, interceptor: &str) -> Result<()> {
     let awaited = if interceptor == SURGER {
         "its replacement"
     } else {

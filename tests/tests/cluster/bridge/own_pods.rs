@@ -60,6 +60,7 @@ async fn install(cluster: &Cluster, own: &Scope) -> Result<String> {
     own.protect(rendered(own, "bridge/own-pods", "PodDisruptionBudget").await?, 2)
         .await?;
     let mut webhook = rendered(own, "bridge/own-pods", "ValidatingWebhookConfiguration").await?;
+    drydock_tests::cluster::inject_path(&mut webhook);
     let one = &mut webhook["webhooks"][0];
     let authority = STANDARD.encode(cluster.control_plane().pki().drydock.certificate());
     let port = cluster.drydock.controller_address().port();

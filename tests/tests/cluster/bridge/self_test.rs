@@ -73,6 +73,8 @@ async fn the_leader_reports_a_webhook_that_kube_apiserver_cannot_call() -> Resul
     let (scope, plugin) = (cluster.scope(NAME).await?, Plugin::new(&cluster).await?);
     let port = cluster.drydock.controller_address().port();
     let mut working = webhook(cluster.control_plane(), port, NAME)?;
+    // The controller learns its path from the configuration of the shipped name.
+    super::register(&cluster).await?;
     working["items"][1]["metadata"]["name"] = json!(NAME);
     let mut broken = working.clone();
     broken["items"][1]["webhooks"][0]["clientConfig"]["service"]["path"] = json!("/admit/nothing");

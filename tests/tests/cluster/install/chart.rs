@@ -22,12 +22,12 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ("{}", &["[ReadWriteOnce]", "--certificates=self-managed", "- --surge-argo-rollouts"], &["cert-manager.io", "- --surge="]),
     (
         "{bridge: {enabled: null}}",
-        &["- --eviction-bridge\n", "- --eviction-bridge-mode=drains", "- --eviction-bridge-deadline=auto", "/admit/evictions", "- --bridge"],
+        &["- --eviction-bridge\n", "- --eviction-bridge-mode=drains", "- --eviction-bridge-deadline=auto", "eviction-bridge.drydock.local", "- --bridge"],
         &["unprotected-managers"],
     ),
     ("{surge: {mode: all}}", &["- --surge=all"], &[]),
     ("{bridge: {mode: all}}", &["kind: PodDisruptionBudget", "startsWith('drydock-apiserver-')"], &["--eviction-bridge-mode"]),
-    ("{bridge: {mode: drains}, storage: {backend: etcd}}", &["/admit/evictions"], &["/admit/own-evictions"]),
+    ("{bridge: {mode: drains}, storage: {backend: etcd}}", &["eviction-bridge.drydock.local"], &["own-evictions.drydock.local"]),
     (
         "{bridge: {mode: drains, deadline: auto, excludedNamespaces: [], unprotectedManagers: [OpenAPI-Generator, 'a: b']}}",
         &["- --eviction-bridge-deadline=auto", "--eviction-bridge-unprotected-managers=OpenAPI-Generator,a: b"],
@@ -39,7 +39,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ("{bridge: {mode: drains, selfTest: false}}", &["- --eviction-bridge\n"], &["self-test-namespace"]),
     ("{bridge: {mode: drains, excludedNamespaces: [default]}}", &["self-test-namespace=kube-public\n"], &[]),
     ("{bridge: {mode: all, excludedNamespaces: [default, kube-public, kube-node-lease, kube-system]}}", &[], &["self-test-namespace"]),
-    ("{bridge: {mode: off}}", &[], &["- --eviction-bridge", "/admit/evictions", "kind: PodDisruptionBudget"]),
+    ("{bridge: {mode: off}}", &[], &["- --eviction-bridge", "eviction-bridge.drydock.local", "kind: PodDisruptionBudget"]),
     (
         "{image: {registry: 'registry.example.com:5000/a', tag: '2', pullSecrets: [pull]}, storage: {backend: etcd, className: fast}}",
         &["5000/a/drydock-apiserver:2", "5000/a/etcd:", "version: \"2\"", "--etcd-members=3", "kind: PodDisruptionBudget"],
@@ -47,7 +47,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "{storage: {backend: etcd, migrate: true}, bridge: {mode: drains}, apiserver: {replicas: 5, extraArgs: [--etcd-prefix=/p, --encryption-provider-config=/e]}}",
-        &["- migrate\n", "tls.key\n        - \"--etcd-prefix=/p\"\n        - \"--encryption-provider-config=/e\"", "drydock-etcd-2", "/admit/own-evictions"],
+        &["- migrate\n", "tls.key\n        - \"--etcd-prefix=/p\"\n        - \"--encryption-provider-config=/e\"", "drydock-etcd-2", "own-evictions.drydock.local"],
         &["replicas: 5"],
     ),
     ("{storage: {backend: etcd}, etcd: {members: 1}, apiserver: {replicas: 1}, bridge: {mode: off}}", &["drydock-etcd-0"], &["drydock-etcd-1", "kind: PodDisruptionBudget"]),
@@ -134,7 +134,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
         &["- --daemonset-gate", "Ready to False"],
     ),
-    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["/admit/"]),
+    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["WebhookConfiguration"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}}", &["bytes-limit=768Mi"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}, apiserver: {extraArgs: [--storage-object-bytes-limit=1Mi]}}", &["bytes-limit=1Mi"], &["768Mi"]),

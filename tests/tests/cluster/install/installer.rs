@@ -56,7 +56,7 @@ pub(crate) struct Installation<'a> {
 
 pub(crate) struct Installer {
     pub(super) process: Process,
-    port: u16,
+    pub(super) port: u16,
 }
 
 pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
@@ -105,8 +105,15 @@ fn decoded(value: &Value) -> Result<String> {
 }
 
 impl Installer {
-    pub(super) async fn reports(&self, expected: &str) -> Result<()> {
-        self.responds("/readyz", expected).await
+    /// Waits until it has logged this problem, and is not ready.
+    pub(super) async fn reports(&self, problem: &str) -> Result<()> {
+        eventually(problem, TIMEOUT, async || {
+            Ok(std::fs::read_to_string(self.process.log())?
+                .contains(problem)
+                .then_some(()))
+        })
+        .await?;
+        self.responds("/readyz", "\r\n\r\nnot ready: see the log").await
     }
 
     pub(super) async fn responds(&self, path: &str, expected: &str) -> Result<()> {
@@ -125,7 +132,7 @@ impl Installer {
 
     /// Waits until it is ready, then stops it.
     pub(crate) async fn finish(self) -> Result<()> {
-        self.reports("200 OK").await?;
+        self.responds("/readyz", "200 OK").await?;
         self.stop().await
     }
 
@@ -634,7 +641,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
 async fn deleting_the_namespace_unregisters_the_api() -> Result<()> {
     with_cluster(async |cluster| {
         let installer = cluster.run("--certificates=external")?;
-        installer.reports("200 OK").await?;
+        installer.responds("/readyz", "200 OK").await?;
         // Ordered namespace deletion keeps the account until the pod is gone; this process has no pod.
         cluster
             .drydock

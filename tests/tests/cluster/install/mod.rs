@@ -11,5 +11,7 @@ mod on_call;
 mod pages;
 mod platforms;
 mod policies;
+mod secret_paths;
 mod stand_in;
+mod strangers;
 mod volume;

@@ -51,7 +51,7 @@ fn start(cluster: &Installation<'_>, pod: &str, port: u16, service_port: u16) ->
     ))
 }
 
-async fn add_name_to_certificate(cluster: &Installation<'_>) -> Result<()> {
+pub(super) async fn add_name_to_certificate(cluster: &Installation<'_>) -> Result<()> {
     let names = [SERVER_NAME, "drydock-stand-in.drydock-system.svc"];
     let ca = &cluster.drydock.control_plane().pki().drydock;
     let issued = ca.serving(&names, Validity::Current)?;
@@ -134,7 +134,7 @@ async fn an_outage_blocks_no_namespace_deletion_and_loses_nothing() -> Result<()
         cluster.set_server_ready(true).await?;
         let installers = [start(cluster, "one", first, first)?, start(cluster, "two", second, first)?];
         cluster.event("drydock-installer", "StandInDisabled").await?;
-        installers[0].reports("200 OK").await?;
+        installers[0].responds("/readyz", "200 OK").await?;
         endpoints_are(cluster, &["dead"]).await?;
         add_name_to_certificate(cluster).await?;
 
@@ -180,7 +180,7 @@ async fn an_outage_blocks_no_namespace_deletion_and_loses_nothing() -> Result<()
         installers[1].responds("/metrics", "\ndrydock_installer_stand_in_active 0").await?;
         let mut logs = String::new();
         for installer in installers {
-            installer.reports("200 OK").await?;
+            installer.responds("/readyz", "200 OK").await?;
             logs += &std::fs::read_to_string(installer.process.log())?;
             installer.stop().await?;
         }

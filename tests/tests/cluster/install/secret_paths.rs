@@ -1,0 +1,91 @@
+//! The secret in the webhooks' paths: who writes it, what keeps it, and that no eviction waits without it.
+
+use anyhow::{Result, ensure};
+use drydock_drain::webhooks::INJECT_PATH_ANNOTATION;
+use drydock_tests::cluster::Part;
+use serde_json::{Value, json};
+
+use super::installer::{WEBHOOK, with_cluster};
+use crate::bridge::{BRIDGED, evict, guarded, webhook, would_wait};
+use crate::fixture::{Build as _, GUARD, Shell, path, repository};
+
+fn path_in(configuration: &Value) -> &str {
+    let path = &configuration["webhooks"][0]["clientConfig"]["service"]["path"];
+    path.as_str().unwrap_or_default()
+}
+
+#[tokio::test]
+async fn the_installer_writes_it_once_and_an_apply_keeps_it() -> Result<()> {
+    with_cluster(async |cluster| {
+        let (drydock, plane) = (&cluster.drydock, cluster.drydock.control_plane());
+        let mut shipped = webhook(plane, drydock.controller_address().port(), BRIDGED)?;
+        let client = &mut shipped["items"][1]["webhooks"][0]["clientConfig"];
+        *client = client.take().with(json!({"service": {"path": null}}));
+        let (shell, scope) = (Shell::new(plane).await?, cluster.scope("secret").await?);
+        shell.write("webhook.json", &shipped.to_string())?;
+        cluster.delete_and_wait(WEBHOOK).await?;
+        shell.run("kubectl apply -f webhook.json").await?;
+        scope
+            .patch(
+                &scope.path("Namespace", "secret"),
+                json!({}).label(BRIDGED, "yes"),
+            )
+            .await?;
+        for name in ["first", "second"] {
+            scope.create(guarded(name)).await?;
+        }
+        evict(&scope, "first").await?.expect(201)?;
+
+        cluster.set_server_ready(true).await?;
+        let installer = cluster.run("--bridge --certificates=external")?;
+        would_wait(&scope, "second", GUARD).await?;
+        let written = cluster.get(WEBHOOK).await?;
+        // As Argo CD applies and compares, and as Flux does.
+        for flags in [
+            "",
+            "--server-side --force-conflicts --field-manager=kustomize-controller",
+        ] {
+            shell
+                .run(&format!(
+                    "kubectl apply {flags} -f webhook.json && kubectl diff {flags} -f webhook.json"
+                ))
+                .await?;
+            assert_eq!(path_in(&cluster.get(WEBHOOK).await?), path_in(&written));
+        }
+
+        let printed = shell
+            .run(&format!("'{}'/deploy/bridge/secret.sh", repository()?.display()))
+            .await?;
+        let rotated = cluster.get(WEBHOOK).await?;
+        ensure!(path_in(&rotated) != path_in(&written));
+        would_wait(&scope, "second", GUARD).await?;
+
+        // A rollback brings back a path without a secret, and removes the annotation.
+        let mut older = shipped["items"][1]
+            .clone()
+            .with(json!({"metadata": {"annotations": {INJECT_PATH_ANNOTATION: null}}}));
+        older["webhooks"][0]["clientConfig"]["service"]["path"] = json!("/admit/evictions");
+        cluster.delete_and_wait(WEBHOOK).await?;
+        cluster.create(older).await?;
+        // The installer comes to this configuration after the bridge's.
+        cluster
+            .create(shipped["items"][1].clone().named("drydock-own-evictions"))
+            .await?;
+        let own = path("ValidatingWebhookConfiguration", "", "drydock-own-evictions");
+        cluster
+            .until(&own, |it| path_in(it).starts_with("/admit/own-evictions/"))
+            .await?;
+        assert_eq!(path_in(&cluster.get(WEBHOOK).await?), "/admit/evictions");
+
+        for log in [
+            installer.process.log().to_owned(),
+            drydock.log(Part::Controller),
+            drydock.log(Part::ApiServer),
+        ] {
+            let text = std::fs::read_to_string(log)? + &printed;
+            ensure!(!text.contains(path_in(&written)) && !text.contains(path_in(&rotated)));
+        }
+        installer.stop().await
+    })
+    .await
+}
