@@ -97,6 +97,7 @@ enforce_network_policies() {
 }
 
 server_node() { system get pod drydock-apiserver-0 -o 'jsonpath={.spec.nodeName}'; }
+secret_paths() { kubectl get validatingwebhookconfigurations -o 'jsonpath={.items[*].webhooks[*].clientConfig.service.path}' | sha256sum; }
 server_uid() { system get pod drydock-apiserver-0 -o 'jsonpath={.metadata.uid}'; }
 other_node() { kubectl get nodes --field-selector "metadata.name!=$1" -o 'jsonpath={.items[0].metadata.name}'; }
 is_available() { kubectl get --raw /apis/coordination.k8s.io/v1alpha3/nodemaintenances --request-timeout=5s; }

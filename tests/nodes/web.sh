@@ -65,7 +65,11 @@ kubectl_drain() { show kubectl drain --ignore-daemonsets --delete-emptydir-data 
 bridge_is_called() {
   echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "drydock-doctor-probe"}}' >"$CLUSTER/eviction.json"
   eventually 120 prints "" system get pods -o 'jsonpath={.items[*].metadata.deletionTimestamp}'
-  eventually 60 mentions "has received the probe" fails kubectl create -f "$CLUSTER/eviction.json" \
+  eventually 60 bridge_answers
+}
+
+bridge_answers() {
+  mentions "has received the probe" fails kubectl create -f "$CLUSTER/eviction.json" \
     --raw '/api/v1/namespaces/default/pods/drydock-doctor-probe/eviction?dryRun=All'
 }
 

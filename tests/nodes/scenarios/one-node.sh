@@ -28,6 +28,11 @@ eventually 180 is_available
 complete_drain drain-n1
 nodes_are_in_service
 
+step "A second apply keeps the webhooks' secret paths"
+paths=$(secret_paths)
+show kubectl apply -k deploy
+prints "$paths" secret_paths
+
 step "Removal is one command, and a new installation finds the data"
 kubectl create -f examples/ci-job/hook.yaml
 show deploy/uninstall.sh
