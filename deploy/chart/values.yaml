@@ -95,6 +95,7 @@ restore:
   from: ""
 
 # Installs ValidatingAdmissionPolicies that warn about invalid interceptor annotations, and about uncordoning a node that is under maintenance.
+# The policies that limit Drydock's own accounts are always installed.
 admissionPolicies:
   enabled: true
   # Rejects a workload that gets a new invalid interceptor annotation, instead of only warning.
