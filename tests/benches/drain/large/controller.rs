@@ -25,17 +25,8 @@ const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The controller rests if it uses less than a tenth of a core for this long.
 const REST: Duration = Duration::from_secs(5);
 
-pub(super) async fn measure(
-    drydock: &Drydock<'_>,
-    flags: &[&str],
-    proxy: &Proxy,
-    nodes: u64,
-    report: &mut Report,
-) -> Result<()> {
-    let mut row = |what: &str, goal, measured, beside: &[String]| {
-        report.row(&format!("{nodes} nodes: {what}"), goal, measured, beside);
-    };
-    // The controller reads its path there. Without rules, kube-apiserver never calls it.
+/// The controller reads its secret path from this configuration. It has no rules, so kube-apiserver never calls the webhook.
+async fn register_webhook(drydock: &Drydock<'_>) -> Result<()> {
     let mut configuration = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
         "metadata": {"name": AdmissionWebhook::EVICTIONS.configuration},
@@ -49,7 +40,21 @@ pub(super) async fn measure(
         .control_plane()
         .admin()
         .apply(&configuration.to_string())
-        .await?;
+        .await
+        .map(drop)
+}
+
+pub(super) async fn measure(
+    drydock: &Drydock<'_>,
+    flags: &[&str],
+    proxy: &Proxy,
+    nodes: u64,
+    report: &mut Report,
+) -> Result<()> {
+    let mut row = |what: &str, goal, measured, beside: &[String]| {
+        report.row(&format!("{nodes} nodes: {what}"), goal, measured, beside);
+    };
+    register_webhook(drydock).await?;
     let mut command = drydock.command_of(Part::Controller);
     command.args(flags).arg("--kubeconfig").arg(&proxy.kubeconfig);
     let folder = drydock.control_plane().folder().path();
