@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use drydock_client::noderollout::{COMPLETE, EXEC_ANNOTATION, FAILED_ANNOTATION, Phase, REBOOT_ANNOTATION};
 use kube::ResourceExt;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::world::World;
+use super::world::{Objects, World};
 use crate::fixtures::typed;
 
 /// The fields that 0.11.0 stored in the status, and in an item of `status.nodes`.
@@ -84,6 +85,35 @@ fn actions() -> [(Value, Change, Change); 7] {
             boot,
         ),
     ]
+}
+
+fn stored<K: DeserializeOwned + ResourceExt>(list: &Value) -> Objects<K> {
+    let objects = typed::<Vec<K>>(list.clone()).into_iter();
+    objects.map(|one| (one.name_any(), Arc::new(one))).collect()
+}
+
+#[test]
+fn the_rollout_that_the_release_wrote_finishes_from_each_phase() {
+    let fixture = include_str!(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/fixtures/0.11.0/rollout.json"
+    ));
+    let (fixture, mut world) = (serde_json::from_str::<Value>(fixture).unwrap(), World::default());
+    world.rollouts = stored(&fixture["rollouts"]);
+    world.maintenances = stored(&fixture["maintenances"]);
+    world.nodes = stored(&fixture["nodes"]);
+    world.now = world.entry("n2").ready_time.unwrap().0.as_second();
+    assert_eq!(
+        (world.pass(9).state().as_str(), world.done_count()),
+        ("n3=Failed/ActionFailed n4=Acting n5=Acting n6=Acting", 2)
+    );
+    world.complete("n4").complete("n5").complete("n6").pass(9);
+    assert_eq!((world.done_count(), world.created.len()), (5, 0));
+    world.retry("n3").complete("n3").pass(9);
+    assert_eq!(
+        (world.condition(COMPLETE).as_str(), world.created.len()),
+        ("Complete: Nodes: 6 done, 0 skipped, 0 gone.", 1)
+    );
 }
 
 #[test]
