@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::World;
 use super::objects::{entries, is_out, is_restored, is_running, skips, word};
 use super::rules::{Fact, Rule};
 use super::scene::{DRAIN_SECONDS, RETURN_SECONDS};
+use super::{World, is_due};
 use crate::fixture::{is_terminating, name, now};
 
 /// The facts are known only at ticks, so one counts if it was true within this time before a change.
@@ -131,8 +131,11 @@ impl World<'_> {
     fn judge_failure(&mut self, rollout: &str, entry: &Value) {
         let (node, reason) = (word(&entry["name"]), word(&entry["reason"]));
         self.judge.failed.insert((rollout.to_owned(), node.to_owned()));
+        let drain = Duration::from_secs(DRAIN_SECONDS.unsigned_abs());
+        let was_delayed = self.judge.delayed_until.is_some_and(|end| !is_due(end + drain));
         let has_cause = self.judge.disturbed.contains(node)
             || self.judge.is_canceled(rollout)
+            || (was_delayed && reason == "DrainTimeout")
             || (self.judge.is_disturbed && reason.ends_with("Timeout"));
         self.check(Rule::FailureHasCause, has_cause, || {
             format!(

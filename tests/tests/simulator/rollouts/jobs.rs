@@ -1,6 +1,7 @@
 //! The Job controller, the garbage collector, and the kubelets of the Jobs' pods.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -122,6 +123,13 @@ impl World<'_> {
         )
     }
 
+    /// The end of a step that is unusually slow.
+    fn after_delay(&mut self, seconds: Range<u64>) -> Instant {
+        let end = self.after(seconds);
+        self.judge.delayed_until = self.judge.delayed_until.max(Some(end));
+        end
+    }
+
     /// How a container ends whose machine goes down.
     fn killed(&self, node: &str) -> Step {
         Step::Exited(if self.machines[node].reports() {
@@ -203,7 +211,7 @@ impl World<'_> {
             .owned_by(job);
         self.create(&pod).await?;
         let until = match self.rng.u32(..3) {
-            0 if self.is_chaos => self.after(6..20),
+            0 if self.is_chaos => self.after_delay(6..20),
             1 if self.is_chaos => self.after(1..6),
             _ => self.after(0..1),
         };
@@ -267,16 +275,23 @@ impl World<'_> {
 
     fn start_container(&mut self, index: usize) -> Step {
         let is_slow = self.is_chaos && self.one_in(5);
-        let until = self.after(if is_slow { 10..15 } else { 0..3 });
+        let until = if is_slow {
+            self.after_delay(10..15)
+        } else {
+            self.after(0..3)
+        };
         let run = &mut self.jobs.runs[index];
         run.until = until;
         run.started_at.get_or_insert_with(timestamp);
         let (rollout, node, is_first) = (run.rollout.clone(), run.node.clone(), run.step == Step::Pulling);
         let worked = self.jobs.worked.insert(run.job.clone(), self.judge.attention);
         self.judge_action(&rollout, &node, worked);
-        // Trouble elsewhere, as with a quorum, has made the controller withdraw the Job just too late.
+        // Trouble elsewhere, as with a quorum, makes the controller withdraw the Job just too late.
         let job = &self.jobs.runs[index].job;
-        if self.judge.is_disturbed && self.with_jobs(|jobs| jobs.values().all(|one| uid(one) != job)) {
+        let is_withdrawn = self.with_jobs(|jobs| jobs.values().all(|one| uid(one) != job))
+            || self.is_dispensable(&node) == Some(false)
+            || !self.is_drained(&node);
+        if self.judge.is_disturbed && is_withdrawn {
             self.judge.disturb(&node);
         }
         if self.reboots(index) {

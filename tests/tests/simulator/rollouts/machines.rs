@@ -191,9 +191,15 @@ impl World<'_> {
                 let is_unasked = machine.rebooted_by.take().is_none();
                 for rollout in std::mem::take(&mut machine.awaits_boot) {
                     self.judge.has_acted(&rollout, object);
-                    // An external program reports nothing, so whoever reboots its node ends its action.
+                    // A command may wait for its own reboot, and an external program reports nothing. So whoever reboots their node
+                    // ends the action.
                     let action = self.scene.rollout(&rollout).map(|one| one.action);
-                    if is_unasked && action == Some(Action::External(Until::Rebooted)) {
+                    if is_unasked
+                        && matches!(
+                            action,
+                            Some(Action::External(Until::Rebooted) | Action::Exec(Until::Rebooted))
+                        )
+                    {
                         self.judge.take_over(node);
                     }
                 }

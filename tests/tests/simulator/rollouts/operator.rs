@@ -174,7 +174,13 @@ impl World<'_> {
         let record = record(node);
         let is_lost = |holder: &Value| self.state.get(word(&holder["uid"])).is_none();
         if record.is_null() {
-            if !self.is_chaos || self.one_in(3) {
+            // A node that was cordoned already may get its record only after its drain.
+            let present = self.history.present();
+            let is_held = present
+                .children()
+                .into_iter()
+                .any(|one| held_by(one) == name(node));
+            if !is_held && (!self.is_chaos || self.one_in(3)) {
                 let version = &node["metadata"]["resourceVersion"];
                 self.patch(
                     node,

@@ -95,6 +95,8 @@ pub(super) struct Judge {
     /// Whether anything has gone wrong but a short lag, and the names of the nodes that were hit.
     pub(super) is_disturbed: bool,
     pub(super) disturbed: BTreeSet<String>,
+    /// Until when a Job was unusually slow. A drain that shares a PDB with that Job's node has to wait for it.
+    pub(super) delayed_until: Option<Instant>,
     /// The nodes that the operator has returned to service since they last started.
     pub(super) taken_over: BTreeSet<String>,
     /// The nodes whose pods have changed in a way that the controller could not foresee when it last started them.
@@ -194,7 +196,7 @@ impl World<'_> {
     }
 
     /// A member of a quorum counts if it is ready, and no rollout is draining its node or acting on it.
-    fn is_dispensable(&self, node: &str) -> Option<bool> {
+    pub(super) fn is_dispensable(&self, node: &str) -> Option<bool> {
         let mut members = self.state.all("Pod");
         members.retain(|pod| is_member(pod) && pod["spec"]["nodeName"] != "elsewhere");
         let is_here = |pod: &&Value| pod["spec"]["nodeName"] == node && !is_terminating(pod);
