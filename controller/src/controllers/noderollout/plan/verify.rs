@@ -178,6 +178,8 @@ fn find_replacement<'a>(
     let others = attempt.pool.selected.iter().copied();
     let others = others
         .filter(|node| node.metadata.creation_timestamp >= entry.start_time)
+        // Times have whole seconds, and a node as old as the rollout is one of its first members.
+        .filter(|node| node.metadata.creation_timestamp > attempt.rollout.metadata.creation_timestamp)
         .filter(|node| !was_control_plane(entry) || is_control_plane(node))
         .filter(|node| {
             accepted

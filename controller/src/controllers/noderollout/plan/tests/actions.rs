@@ -81,6 +81,15 @@ fn a_deleted_node_of_karpenter_needs_no_replacement() {
 }
 
 #[test]
+fn a_member_that_joined_in_the_second_of_the_start_is_no_replacement() {
+    let mut world = World::new(1, &until("Deleted"));
+    world.now = 100;
+    world.add_node("n2");
+    world.settle().nodes.remove("n1");
+    assert_eq!(world.pass(1).state(), "n1=Verifying/NoReplacement");
+}
+
+#[test]
 fn a_node_that_is_deleted_under_another_action_is_gone() {
     let mut world = World::new(1, &json!({}));
     world.settle().add_node("n1");
