@@ -3,7 +3,7 @@
 //! A *drainer* is the program that drains a node, such as `kubectl drain`. The *bridge* is our eviction webhook, which delays a
 //! drainer's eviction of a pod while the interceptors of the pod's EvictionRequest (its *request*) run.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
@@ -137,10 +137,13 @@ impl History {
                 drain.under_way = Some(now);
             }
         }
-        for drain in self.drains.iter_mut().filter(|drain| drain.is_unfinished) {
-            // Mark a drain as finished only if it was active recently. Otherwise an abandoned drain would count as finished when
-            // a later drain empties the node.
+        let mut drained_later = HashSet::new();
+        for drain in self.drains.iter_mut().rev() {
+            // Mark a drain as finished only if it is its node's latest, and was active recently. Otherwise an abandoned drain
+            // would count as finished when a later drain empties the node.
             if now.duration_since(drain.ended_at()) <= STABLE_AFTER
+                && drained_later.insert(drain.node.clone())
+                && drain.is_unfinished
                 && occupancy.was_empty(&drain.node, drain.ended)
             {
                 (drain.is_unfinished, has_changed) = (false, true);

@@ -248,6 +248,18 @@ fn a_drain_that_was_given_up_is_not_finished_by_a_later_one() {
 }
 
 #[test]
+fn a_drain_that_was_given_up_is_not_finished_by_an_immediate_retry() {
+    let mut scene = Scene::cordoned_by("kubectl");
+    scene.run_until(10, Some(5)).uncordon().run_until(14, None);
+    scene.history.add_all([PodDeparture {
+        drained_node: drained_node("a", "drydock"),
+        ..departure("a", 15)
+    }]);
+    let drains = &scene.evict().remove().run_until(16, None).history.drains;
+    assert!(drains.iter().map(|one| one.is_unfinished).eq([true, false]));
+}
+
+#[test]
 fn an_eviction_that_only_a_pdb_rejects_is_a_drain() {
     let mut scene = Scene::cordoned_by("kubectl");
     scene.request = None;
