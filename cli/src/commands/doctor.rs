@@ -38,7 +38,7 @@ use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::network::{self, NetworkFacts, Probe};
 use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
 use crate::doctor::rehearsal::Rehearsal;
-use crate::doctor::scheduling::{GATE, PREEMPTION};
+use crate::doctor::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
 use crate::doctor::{
     API_SERVICES, AUTHENTICATION, AnyWebhookConfig, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, INSTALLER,
     Prerequisites, Read, SERVER, Status, WEBHOOK, WebhookFeature, Workload, cordon_probe, diagnose,
@@ -397,11 +397,16 @@ async fn prerequisites(session: &Session, namespace: &str) -> Prerequisites {
 }
 
 async fn scheduling(session: &Session) -> Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)> {
-    let (preemption, gate) = tokio::join!(
+    let (preemption, gate, own) = tokio::join!(
         session.get_as::<ValidatingWebhookConfiguration, AnyWebhookConfig>(None, PREEMPTION.name),
         session.get_as::<MutatingWebhookConfiguration, AnyWebhookConfig>(None, GATE.name),
+        session.get_as::<ValidatingWebhookConfiguration, AnyWebhookConfig>(None, OWN_EVICTIONS.name),
     );
-    vec![(PREEMPTION, optional(preemption)), (GATE, optional(gate))]
+    vec![
+        (PREEMPTION, optional(preemption)),
+        (GATE, optional(gate)),
+        (OWN_EVICTIONS, optional(own)),
+    ]
 }
 
 async fn controller_endpoints(session: &Session, namespace: &str) -> Read<Vec<EndpointSlice>> {

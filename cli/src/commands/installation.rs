@@ -4,6 +4,7 @@
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
 use drydock_drain::preflight::ClusterFacts;
 use drydock_drain::self_test::BridgeFailure;
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
@@ -143,18 +144,25 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
         Box::pin(lease(session, lease_namespace(&pods, &installed_in))),
         Box::pin(session.find::<ValidatingWebhookConfiguration>(None, WEBHOOK)),
     );
-    let namespaces = webhook.map(|found| {
-        let webhook = found?.webhooks?.into_iter().next()?;
-        Some(webhook.namespace_selector.unwrap_or_default())
-    });
+    let webhook = webhook.map(|found| found?.webhooks?.into_iter().next());
     if let Some(failure) = lease.ok().flatten().as_ref().and_then(BridgeFailure::of) {
-        let namespaces = namespaces.ok().flatten();
+        let namespaces = webhook
+            .ok()
+            .flatten()
+            .map(|one| one.namespace_selector.unwrap_or_default());
         let selector = namespaces.and_then(|namespaces| Selector::try_from(&namespaces).ok());
         return BridgeStatus::Unreachable(failure, selector);
     }
-    let namespaces = match namespaces {
-        Ok(Some(namespaces)) => namespaces,
-        Ok(None) => return BridgeStatus::Off,
+    let namespaces = match webhook {
+        Ok(Some(one))
+            if AdmissionWebhook::EVICTIONS
+                .secret_path(&one.client_config)
+                .is_some() =>
+        {
+            one.namespace_selector.unwrap_or_default()
+        }
+        // The controller rejects the calls of a webhook without a secret.
+        Ok(_) => return BridgeStatus::Off,
         // The webhook configuration cannot be read, so assume the chart's default selector.
         Err(_) if is_served => LabelSelector {
             match_expressions: Some(vec![LabelSelectorRequirement {
@@ -246,6 +254,29 @@ mod tests {
     use super::*;
     use crate::commands::tolerant_reader::TolerantReader;
     use crate::mock;
+
+    #[tokio::test]
+    async fn a_webhook_without_a_secret_is_no_bridge() {
+        let known = AdmissionWebhook::EVICTIONS;
+        for (path, is_on) in [
+            (Some(known.path(1)), true),
+            (Some(known.route.to_owned()), false),
+            (None, false),
+        ] {
+            let session = mock::session(move |asked| {
+                if asked.ends_with(WEBHOOK) {
+                    (
+                        200,
+                        json!({"webhooks": [{"clientConfig": {"service": {"path": path}}}]}),
+                    )
+                } else {
+                    (404, json!({"code": 404, "message": "not found"}))
+                }
+            });
+            let status = Box::pin(bridge(&session)).await;
+            assert_eq!(matches!(status, BridgeStatus::On(_)), is_on);
+        }
+    }
 
     #[tokio::test]
     async fn settings_come_from_a_moved_lease_and_not_from_the_one_left_behind() {

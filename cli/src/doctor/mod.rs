@@ -121,7 +121,7 @@ pub(crate) struct Facts {
     /// The results of testing whether kube-apiserver can connect to Drydock's pods; `None` if the test was skipped. Without
     /// network policies, it is skipped while the API is down or there is no pod to probe.
     pub(crate) network: Read<Option<network::NetworkFacts>>,
-    /// Two optional webhooks: one intercepts preemptions, and the other adds a scheduling gate to new DaemonSet pods.
+    /// The optional webhooks: for preemptions, for the scheduling gate of DaemonSet pods, and for Drydock's own server.
     pub(crate) scheduling: Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)>,
     /// The endpoints of the controller's Service, which the webhooks call.
     pub(crate) controller_endpoints: Read<Vec<EndpointSlice>>,
@@ -175,7 +175,8 @@ pub(crate) struct WebhookFeature {
     kind: &'static str,
     /// The name of the webhook's configuration object.
     pub(crate) name: &'static str,
-    flag: &'static str,
+    /// The controller's flag that calls for the webhook, if there is one.
+    flag: Option<&'static str>,
     /// What happens without the webhook.
     effect: &'static str,
 }

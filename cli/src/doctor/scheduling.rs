@@ -1,8 +1,8 @@
-//! Checks two optional webhooks: one intercepts the scheduler's preemptions, and one adds a scheduling gate to new DaemonSet
-//! pods.
+//! Checks three optional webhooks: one intercepts the scheduler's preemptions, one adds a scheduling gate to new DaemonSet pods,
+//! and one gets the evictions of a single drydock-apiserver.
 //!
-//! Both fail open, so a broken one causes no error that a user would notice. Unlike the eviction webhook, they are not tested
-//! with a dry run: only a scheduler's deletion of a pod, or a new pod of a DaemonSet, would reach them.
+//! All fail open, so a broken one causes no error that a user would notice. Unlike the eviction webhook, they are not tested with
+//! a dry run, which would not reach them.
 
 use drydock_drain::webhooks::AdmissionWebhook;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -15,7 +15,7 @@ pub(crate) const PREEMPTION: WebhookFeature = WebhookFeature {
     check: Check("Preemption"),
     kind: "validatingwebhookconfiguration",
     name: "drydock-preemption",
-    flag: "--preemption-bridge",
+    flag: Some("--preemption-bridge"),
     effect: "preemptions bypass interceptors",
 };
 
@@ -23,8 +23,16 @@ pub(crate) const GATE: WebhookFeature = WebhookFeature {
     check: Check("DaemonSets"),
     kind: "mutatingwebhookconfiguration",
     name: "drydock-daemonset-gate",
-    flag: "--daemonset-gate",
+    flag: Some("--daemonset-gate"),
     effect: "new DaemonSet pods get no scheduling gate",
+};
+
+pub(crate) const OWN_EVICTIONS: WebhookFeature = WebhookFeature {
+    check: Check("Bridge"),
+    kind: "validatingwebhookconfiguration",
+    name: AdmissionWebhook::OWN_EVICTIONS.configuration,
+    flag: None,
+    effect: "other programs evict drydock-apiserver before the pods that need it",
 };
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
@@ -47,6 +55,9 @@ fn webhook(
         flag,
         effect,
     } = *feature;
+    let Some(flag) = flag else {
+        return missing_secret(feature, read.as_ref().ok()?.as_ref()?);
+    };
     let controller = facts.workload(CONTROLLER);
     let is_enabled = controller.is_some_and(|one| components::flag(&one.spec.template, flag) == Some("true"));
     Some(match (read, is_enabled) {
@@ -81,23 +92,30 @@ pub(super) fn write_secret() -> Fix {
     )
 }
 
+fn missing_secret(feature: &WebhookFeature, configuration: &AnyWebhookConfig) -> Option<Finding> {
+    let WebhookFeature {
+        check, name, effect, ..
+    } = *feature;
+    let known = AdmissionWebhook::ALL
+        .into_iter()
+        .find(|one| one.configuration == name)?;
+    let mut webhooks = configuration.webhooks.iter();
+    webhooks
+        .any(|one| known.secret_path(&one.client_config).is_none())
+        .then(|| {
+            check.failed(
+                format!("The path of the webhook {name} has no secret, so {effect}."),
+                write_secret(),
+            )
+        })
+}
+
 fn served(facts: &Facts, feature: &WebhookFeature, configuration: &AnyWebhookConfig) -> Finding {
     let WebhookFeature {
         check, name, effect, ..
     } = *feature;
-    let mut known = AdmissionWebhook::ALL
-        .into_iter()
-        .filter(|one| one.configuration == name);
-    if known.any(|known| {
-        configuration
-            .webhooks
-            .iter()
-            .any(|one| known.secret_path(&one.client_config).is_none())
-    }) {
-        return check.failed(
-            format!("The path of the webhook {name} has no secret, so {effect}."),
-            write_secret(),
-        );
+    if let Some(failure) = missing_secret(feature, configuration) {
+        return failure;
     }
     let slices = match &facts.controller_endpoints {
         Ok(slices) => slices,

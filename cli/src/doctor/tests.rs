@@ -703,11 +703,15 @@ fn endpoints(is_ready: bool) -> Vec<EndpointSlice> {
 fn a_webhook_without_a_secret_fails() {
     let mut facts = installed(issue(HOST, 2036));
     enable_scheduling(&mut facts);
-    facts.scheduling[1].1 = Ok(typed(
-        json!({"webhooks": [{"clientConfig": {"service": {"name": SERVER}}}]}),
-    ));
+    let pathless = || {
+        Ok(typed(
+            json!({"webhooks": [{"clientConfig": {"service": {"name": SERVER}}}]}),
+        ))
+    };
+    facts.scheduling[1].1 = pathless();
+    facts.scheduling.push((scheduling::OWN_EVICTIONS, pathless()));
     let statuses = super::scheduling::check(&facts).into_iter().map(|one| one.status);
-    assert!(statuses.eq([Status::Ok, Status::Failed]));
+    assert!(statuses.eq([Status::Ok, Status::Failed, Status::Failed]));
 }
 
 /// Turns on the webhooks for preemptions and for the DaemonSet gate, with a valid configuration and a ready endpoint.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::{NodeRollout, Phase, Retry};
 use drydock_drain::nodes::NodeSelection;
-use drydock_drain::rollout::{entries, is_retried, uses_exec};
+use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_retried, uses_exec};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
@@ -226,6 +226,13 @@ async fn check_skippable(session: &Session, rollout: &NodeRollout, node: &str) -
         None => {}
     }
     let found = read::node(session, node).await?;
+    if rollout.spec.continuous != Some(true)
+        && RolloutNodeMetadata::is_done(&found, &rollout.uid().unwrap_or_default())
+    {
+        return Err(Error::Refused(format!(
+            "{node} is Done: only pending and failed nodes can be skipped"
+        )));
+    }
     // A continuous rollout may skip a node that its selector does not match yet, because the node may match later.
     if rollout.spec.continuous == Some(true)
         || NodeSelection::of(rollout.spec.node_selector.as_ref()).contains(&found)

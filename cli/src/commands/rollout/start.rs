@@ -153,7 +153,7 @@ async fn start(
         Some(_) if flags.waits() => {
             let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
             return Err(Error::Refused(format!(
-                "the rollout {name} is complete. To run it on its nodes again, choose another --name, or delete it:\n  {cancel}"
+                "the rollout {name} is complete. To run it on its nodes again, choose another --name, or delete it with its record:\n  {cancel}"
             )));
         }
         _ if nodes.is_empty() && given.continuous != Some(true) => {

@@ -249,6 +249,9 @@ impl Steps<'_> {
             (self.ran()?, self.cordoned().await?),
             ("0112".into(), "exec-2".into())
         );
+        self.plugin
+            .prints("rollout skip exec exec-1", 7, "exec-1 is Done")
+            .await?;
         self.follow_advice("rollout skip exec exec-2").await
     }
 
