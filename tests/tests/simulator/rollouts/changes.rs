@@ -11,7 +11,7 @@ use super::objects::{entries, is_out, is_restored, is_running, skips, word};
 use super::rules::{Fact, Rule};
 use super::scene::{DRAIN_SECONDS, RETURN_SECONDS};
 use super::{World, is_due};
-use crate::fixture::{is_terminating, name, now};
+use crate::fixture::{name, now};
 
 /// The facts are known only at ticks, so one counts if it was true within this time before a change.
 const BLUR: Duration = Duration::from_secs(2);
@@ -102,7 +102,12 @@ impl World<'_> {
             };
             let is_active = |it: &str| {
                 let mut all = self.judge.rollouts.values().flat_map(entries);
-                all.any(|one| one["name"] == it && matches!(word(&one["phase"]), "Draining" | "Acting"))
+                // A deleted Node belongs to no pool, although its command may still run.
+                all.any(|one| {
+                    one["name"] == it
+                        && matches!(word(&one["phase"]), "Draining" | "Acting")
+                        && self.state.get(word(&one["uid"])).is_some()
+                })
             };
             let has_slot = |it: &&String| is_active(it) || !self.judge.was(Fact::InService, it, since);
             let out: Vec<_> = drawn
@@ -151,8 +156,8 @@ impl World<'_> {
         };
         let overdue = entries(rollout).iter().find(|entry| {
             let seconds = match word(&entry["phase"]) {
-                // After a cancellation, a drained node waits in this phase for an external action.
-                "Draining" if is_terminating(rollout) => DRAIN_SECONDS.max(action_seconds),
+                // After a cancellation or a completion, a drained node waits in this phase for an external action.
+                "Draining" if entry["actionStartTime"].is_string() => action_seconds,
                 "Draining" => DRAIN_SECONDS,
                 "Acting" => action_seconds,
                 "Verifying" => RETURN_SECONDS,

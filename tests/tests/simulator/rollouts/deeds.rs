@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::machines::{DEBUGGER, Power, is_member};
-use super::objects::{held_by, is_running, items, rollout_of};
+use super::objects::{entries, held_by, is_running, items, rollout_of};
 use super::scene::{Action, Until};
 use super::{NAMESPACE, World, is_due};
 use crate::fixture::{Build as _, is_true, name, object, pod};
@@ -175,8 +175,14 @@ impl World<'_> {
         self.judge.take_over(node);
         // For this action, that is how a person reports a success.
         let action = self.scene.rollout(rollout).map(|one| one.action);
+        let mut listed = self
+            .state
+            .named("NodeRollout", rollout)
+            .into_iter()
+            .flat_map(entries);
+        let has_begun = listed.any(|one| one["maintenance"] == name(child) && one["phase"] == "Acting");
         if action == Some(Action::External(Until::Completed))
-            && is_true(child, "Drained")
+            && (has_begun || is_true(child, "Drained"))
             && let Some(node) = self.state.named("Node", node)
         {
             self.judge.has_acted(rollout, node);

@@ -254,6 +254,7 @@ impl World<'_> {
             Step::Running if machine.power == Power::On => self.end_container(index, pod),
             _ => step,
         };
+        self.excuse_late_withdrawal(index);
         let run = &mut self.jobs.runs[index];
         run.step = next;
         let reports = self.machines[&node].reports();
@@ -266,6 +267,20 @@ impl World<'_> {
             self.set_status(pod, status).await?;
         }
         Ok(())
+    }
+
+    /// Trouble elsewhere, as with a quorum, makes the controller withdraw a Job whose start the kubelet has not reported yet.
+    fn excuse_late_withdrawal(&mut self, index: usize) {
+        let run = &self.jobs.runs[index];
+        if run.started_at.is_none() || run.reported.is_some_and(|step| step != Step::Pulling) {
+            return;
+        }
+        let is_withdrawn = self.with_jobs(|jobs| jobs.values().all(|one| uid(one) != run.job))
+            || self.is_dispensable(&run.node) == Some(false)
+            || !self.is_drained(&run.node);
+        if self.judge.is_disturbed && is_withdrawn {
+            self.judge.disturb(&run.node);
+        }
     }
 
     fn reboots(&self, index: usize) -> bool {
@@ -286,14 +301,6 @@ impl World<'_> {
         let (rollout, node, is_first) = (run.rollout.clone(), run.node.clone(), run.step == Step::Pulling);
         let worked = self.jobs.worked.insert(run.job.clone(), self.judge.attention);
         self.judge_action(&rollout, &node, worked);
-        // Trouble elsewhere, as with a quorum, makes the controller withdraw the Job just too late.
-        let job = &self.jobs.runs[index].job;
-        let is_withdrawn = self.with_jobs(|jobs| jobs.values().all(|one| uid(one) != job))
-            || self.is_dispensable(&node) == Some(false)
-            || !self.is_drained(&node);
-        if self.judge.is_disturbed && is_withdrawn {
-            self.judge.disturb(&node);
-        }
         if self.reboots(index) {
             self.machine(&node).awaits_boot.insert(rollout.clone());
             // The first command reboots the machine, so the kubelet may never report that the pod runs.

@@ -129,7 +129,9 @@ impl World<'_> {
                 self.delete(child, None).await?;
             }
         }
-        for node in state.all("Node").into_iter().filter(|node| is_cordoned(node)) {
+        // A plain uncordon leaves the record of a lost maintenance, which keeps rollouts from the node.
+        let is_held = |node: &&Value| is_cordoned(node) || !record(node).is_null();
+        for node in state.all("Node").into_iter().filter(is_held) {
             self.return_to_service(node).await?;
         }
         Ok(())
@@ -188,11 +190,22 @@ impl World<'_> {
                 )
                 .await?;
             }
-        } else if self.judge.was_restored
-            && items(&record["maintenances"]).iter().all(is_lost)
-            && self.is_idle(name(node))
-            && let Some(released) = release(&serde_json::from_value(node.clone())?, Mark::Keep)
-        {
+            return Ok(());
+        }
+        let holders = items(&record["maintenances"]);
+        if !(self.judge.was_restored && holders.iter().any(is_lost) && self.is_idle(name(node))) {
+            return Ok(());
+        }
+        // The maintenance that keeps a failed node cordoned has to end first.
+        let mut present = holders
+            .iter()
+            .filter_map(|one| self.state.get(word(&one["uid"])))
+            .cloned();
+        if let Some(holder) = present.next() {
+            if holder["spec"]["stage"] == "Cordon" && rollout_of(&holder).is_some() {
+                self.end_maintenance(&holder, false).await?;
+            }
+        } else if let Some(released) = release(&serde_json::from_value(node.clone())?, Mark::Keep) {
             self.log(&format!("the operator releases {}", name(node)));
             self.judge.take_over(name(node));
             self.patch(node, released.patch).await?;
