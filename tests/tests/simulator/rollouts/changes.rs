@@ -140,7 +140,7 @@ impl World<'_> {
         let was_delayed = self.judge.delayed_until.is_some_and(|end| !is_due(end + drain));
         let has_cause = self.judge.disturbed.contains(node)
             || self.judge.is_canceled(rollout)
-            || (was_delayed && reason == "DrainTimeout")
+            || (was_delayed && matches!(reason, "DrainTimeout" | "ActionTimeout"))
             || (self.judge.is_disturbed && reason.ends_with("Timeout"));
         self.check(Rule::FailureHasCause, has_cause, || {
             format!(
