@@ -6,6 +6,7 @@
 //! - [`pods`], [`pod_fields`], [`role`]: the classes of pods that a drain treats differently, their fields, and whether a pod is a
 //!   replica of a service or runs to completion.
 //! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
+//! - [`services`]: which Services are down without a ready endpoint.
 //! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
 //! - `readiness`: whether an unready pod will recover by itself.
 //! - `resize`: pods that were resized in place, and the size of their template.
@@ -107,6 +108,7 @@ pub mod scale_down;
 pub mod scale_up_delay;
 pub mod scheduling_gate;
 pub mod self_test;
+pub mod services;
 pub mod shell;
 pub mod stand_in;
 pub mod surge;

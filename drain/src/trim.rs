@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -110,14 +111,18 @@ pub fn node(mut node: Node) -> Node {
     node
 }
 
-/// A Service with only its name, its namespace, its selector, and its `clusterIP`, which shows whether it is headless.
+/// A Service with only what [`CountedService::of`](crate::services::CountedService::of) reads.
 #[must_use]
 pub fn service(service: Service) -> Service {
     Service {
-        metadata: name_only(service.metadata),
+        metadata: ObjectMeta {
+            labels: entries(service.metadata.labels.as_ref(), |key| key == PART_OF.0),
+            ..name_only(service.metadata)
+        },
         spec: service.spec.map(|spec| ServiceSpec {
             selector: spec.selector,
             cluster_ip: spec.cluster_ip,
+            type_: spec.type_,
             ..ServiceSpec::default()
         }),
         status: None,
