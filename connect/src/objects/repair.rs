@@ -20,7 +20,28 @@ pub(super) const RENAMED_KEY: &str = r#""$serde_json::private::RawValue (renamed
 /// `serde_json` rejects more than 128 levels. No field that a program reads is nearly as deep.
 const MAX_DEPTH: usize = 100;
 /// Strings at or below these keys are free text, and stay as they are even if they look like times.
-const FREE_TEXT: [&str; 4] = [r#""annotations""#, r#""data""#, r#""message""#, r#""value""#];
+const FREE_TEXT: [&str; 11] = [
+    r#""annotations""#,
+    r#""data""#,
+    r#""labels""#,
+    r#""matchLabels""#,
+    r#""message""#,
+    r#""name""#,
+    r#""nodeSelector""#,
+    r#""options""#,
+    r#""selector""#,
+    r#""value""#,
+    r#""volumeAttributes""#,
+];
+/// How the keys of times end.
+const TIME_KEYS: [&str; 6] = [
+    r#"Timestamp""#,
+    r#"Time""#,
+    r#"At""#,
+    r#""time""#,
+    r#""timeAdded""#,
+    r#""since""#,
+];
 
 /// Calls `parse` with the JSON, and if that fails, once more with the repaired JSON.
 ///
@@ -58,7 +79,8 @@ pub fn is_repaired_time(time: Timestamp) -> bool {
     time.as_second() == Timestamp::MAX.as_second()
 }
 
-/// Clamps times and numbers, renames the reserved key, mends lone surrogates, and empties what is nested too deeply.
+/// Clamps times and numbers, renames the reserved key, mends lone surrogates, and empties what is nested too deeply. Also unsets
+/// a time that is the string `"null"`, as some collectors of support bundles write it.
 pub(super) fn repair(json: &str) -> Cow<'_, str> {
     let mut repaired = String::with_capacity(json.len());
     // For each open map or list, whether it is free text.
@@ -89,6 +111,11 @@ pub(super) fn repair(json: &str) -> Cow<'_, str> {
                     && let Some(bound) = exceeded_bound(token.trim_matches('"'))
                 {
                     replacement = Some(format!("\"{bound}Z\""));
+                } else if token == r#""null""#
+                    && !is_free_text
+                    && key.is_some_and(|key| TIME_KEYS.iter().any(|end| key.ends_with(end)))
+                {
+                    replacement = Some("null".to_owned());
                 }
             }
             [b'-' | b'0'..=b'9', ..] => {
@@ -134,8 +161,10 @@ fn mended(token: &str) -> Option<String> {
 pub(super) fn exceeded_bound(text: &str) -> Option<&'static str> {
     let unsigned = text.strip_prefix('-');
     let (year, rest) = unsigned.unwrap_or(text).split_once('-')?;
-    // Any leap year tells whether the rest is a valid date and time.
+    // Any leap year tells whether the rest is a valid date and time. jiff also accepts a time without colons, but Go does not:
+    // such a text is a name or the value of a label.
     let is_time = year.len() >= 4
+        && rest.contains(':')
         && year.bytes().all(|byte| byte.is_ascii_digit())
         && format!("2000-{rest}").parse::<Timestamp>().is_ok();
     if !is_time || text.parse::<Timestamp>().is_ok() {

@@ -14,7 +14,7 @@ pub(super) fn member<'a>(map: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// The items of a list, or the keys and values of a map in turn. Empty for any other text.
-fn parts(json: &str) -> Vec<&str> {
+pub(super) fn parts(json: &str) -> Vec<&str> {
     let (mut tokens, mut parts) = (Tokens(json.trim_start()), Vec::new());
     if !matches!(tokens.next(), Some("{" | "[")) {
         return parts;

@@ -8,8 +8,8 @@ use kube::api::ObjectMeta;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::repair::decode;
-use super::tokens::member;
+use super::repair::{decode, decode_with};
+use super::tokens::{member, parts};
 
 /// The `resourceVersion` of a placeholder. Nobody can forge it, and a write with it as a precondition fails.
 const PLACEHOLDER_VERSION: &str = "unreadable";
@@ -19,6 +19,17 @@ const WITHOUT_PLACEHOLDER: [&str; 4] = [
     "NodeRollout",
     "MutatingWebhookConfiguration",
     "ValidatingWebhookConfiguration",
+];
+/// How many levels deep `with_field` looks.
+const MAX_FIELD_DEPTH: usize = 12;
+/// The keys of these maps are content, and not the names of fields.
+const FREE_MAPS: [&str; 6] = [
+    "annotations",
+    "data",
+    "labels",
+    "matchLabels",
+    "nodeSelector",
+    "volumeAttributes",
 ];
 /// How many objects `is_new` remembers.
 const MAX_REPORTED: usize = 4096;
@@ -38,7 +49,8 @@ pub struct Unreadable {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    cause: String,
+    /// What is wrong with it.
+    pub cause: String,
 }
 
 impl fmt::Display for Unreadable {
@@ -68,6 +80,55 @@ impl Unreadable {
             name: metadata.get("name").unwrap_or_default(),
             cause: cause(error),
         }
+    }
+
+    /// Adds the path of the faulty field to the cause. `parse` decodes an object of this kind.
+    ///
+    /// The position in an error refers to a repaired or trimmed text. So this looks for the member that fails in the same way when
+    /// it is alone in the object, and then for such a member of that one.
+    #[must_use]
+    pub fn with_field(mut self, json: &str, parse: impl Fn(&str) -> serde_json::Result<()>) -> Self {
+        let (mut path, mut before, mut after, mut value) =
+            (String::new(), String::new(), String::new(), json.trim_start());
+        for _ in 0..MAX_FIELD_DEPTH {
+            let parts = parts(value);
+            let members: Vec<(Option<&str>, &str)> = if value.starts_with('[') {
+                parts.into_iter().map(|item| (None, item)).collect()
+            } else {
+                let pairs = parts.as_chunks().0.iter();
+                pairs
+                    .map(|[key, member]| (Some(key.trim_matches('"')), *member))
+                    .collect()
+            };
+            let is_field = |key: &str| {
+                key != "apiVersion" && key.len() < 64 && key.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            };
+            let found = members
+                .into_iter()
+                .filter(|(key, _)| key.is_none_or(is_field))
+                .find_map(|(key, member)| {
+                    let (before, after) = match key {
+                        Some(key) => (format!("{before}{{\"{key}\":"), format!("}}{after}")),
+                        None => (format!("{before}["), format!("]{after}")),
+                    };
+                    let error = decode_with(&format!("{before}{member}{after}"), &parse).err()?;
+                    (cause(&error) == self.cause).then_some((key, before, after, member))
+                });
+            // A field that is missing is missing beside any member.
+            let Some(found) = found.filter(|_| !self.cause.starts_with("missing field")) else {
+                break;
+            };
+            let key;
+            (key, before, after, value) = found;
+            path.extend(key.map_or(["[", "]"], |key| [".", key]));
+            if key.is_some_and(|key| FREE_MAPS.contains(&key)) {
+                break;
+            }
+        }
+        if let Some(path) = path.strip_prefix('.') {
+            self.cause = format!("{path}: {}", self.cause);
+        }
+        self
     }
 
     /// Whether this process has not asked about this object and cause before. Lists are repeated, and a report should not be.
