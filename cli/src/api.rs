@@ -363,7 +363,8 @@ impl Session {
         mut parse: impl FnMut(&str) -> serde_json::Result<T>,
     ) -> Result<T, Error> {
         objects::decode_with(json, &mut parse).or_else(|error| {
-            let object = Unreadable::new(&K::kind(&()), json, &error);
+            let object = Unreadable::new(&K::kind(&()), json, &error)
+                .with_field(json, |json| serde_json::from_str::<K>(json).map(drop));
             let Some(Ok(placeholder)) = object.placeholder(json).map(|json| parse(&json)) else {
                 return Err(Error::Decode(object.to_string()));
             };

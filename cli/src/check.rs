@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::preflight::check::{
-    DrainerKind, NEVER_BEGUN, UpgradeEffect, UpgradeOutcome, UpgradePrediction, WorkloadPrediction,
+    Assumption, DrainerKind, NEVER_BEGUN, UpgradeEffect, UpgradeOutcome, UpgradePrediction,
+    WorkloadPrediction,
 };
 use drydock_drain::preflight::{Check, Severity};
 use drydock_drain::self_test::BridgeFailure;
@@ -369,7 +370,15 @@ impl Forecast {
             .map(|(message, nodes)| format!("{message} ({})", abridged(nodes)))
             .collect();
         lines.extend(self.accepted());
-        let mut assumptions: Vec<String> = self.upgrade.assumptions.iter().map(ToString::to_string).collect();
+        // The proposed opt-ins repeat this one. It is no news to whoever has opted in.
+        let is_shown = |one: &&Assumption| detail == Detail::Wide || **one != Assumption::ReadyBesideOldPod;
+        let mut assumptions: Vec<String> = self
+            .upgrade
+            .assumptions
+            .iter()
+            .filter(is_shown)
+            .map(ToString::to_string)
+            .collect();
         if detail != Detail::Wide && assumptions.len() > MOST_CAUSES {
             let rest = counted(assumptions.split_off(MOST_CAUSES).len(), "more assumption");
             assumptions.push(format!("{rest}: -o wide lists all assumptions."));
@@ -383,9 +392,6 @@ impl Forecast {
         }
         if !self.not_checked.is_empty() {
             lines.push(format!("not checked: {}", self.not_checked));
-        }
-        if self.lacks_nodes() {
-            lines.push("check assumes that every replacement pod finds room on another node.".to_owned());
         }
         lines
     }
@@ -576,8 +582,6 @@ fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::preflight::check::Assumption;
-
     use super::*;
 
     #[test]

@@ -113,6 +113,9 @@ pub enum Error {
     /// A dump lacks objects that the verdict depends on.
     #[error("{0} kubectl drydock check --help shows how to make a complete dump")]
     IncompleteDump(String),
+    /// The verdict depends on objects that cannot be decoded.
+    #[error("the check is incomplete, since pods or PDBs cannot be decoded")]
+    Undecodable,
     /// A 401: kube-apiserver rejects the user's credential, or Drydock's server rejects kube-apiserver's.
     #[error(
         "the cluster does not accept the credential of this kubeconfig, which may have expired. Log in again ({0})"
@@ -228,6 +231,7 @@ impl Error {
             | Self::Unauthorized(_)
             | Self::LoginFailed(_)
             | Self::NoLongerServed { .. }
+            | Self::Undecodable
             | Self::IncompleteDump(_) => ExitStatus::Forbidden,
             Self::Refused(_) | Self::UnknownField(_) | Self::Several(_) | Self::Conflict(_) => {
                 ExitStatus::Refused

@@ -19,11 +19,12 @@ const INDENT: usize = 10;
 /// The maximum number of findings that `drain` prints before it starts.
 const MOST_WARNINGS: usize = 20;
 /// The checks whose findings mean that data would be lost, or a workload would be down or short of pods.
-const LOSSES: [Check; 7] = [
+const LOSSES: [Check; 8] = [
     Check::Unmanaged,
     Check::EmptyDir,
     Check::SingleReplica,
     Check::AllReplicas,
+    Check::LastEndpoint,
     Check::NoRoom,
     Check::PinnedVolume,
     Check::HostPathData,
@@ -285,6 +286,7 @@ mod tests {
             command: (severity == Severity::Blocks).then(|| "kubectl describe pdb web -n shop".to_owned()),
             cause: String::new(),
             remedy: None,
+            doubt: None,
         };
         let nodes = ["a", "b"]
             .map(|name| {

@@ -1,8 +1,9 @@
 //! The resources that a report, such as that of `check` or `preflight`, could not read, and so has not checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use drydock_drain::preflight::{Doubt, UnreadKind};
 use serde::{Serialize, Serializer};
 
 /// What could not be read. PDBs, nodes and pods have variants of their own, since a report's verdict depends on them.
@@ -11,7 +12,16 @@ pub(crate) enum UnreadResource {
     Budgets,
     Nodes,
     Pods,
+    /// Objects that can keep a replacement from starting, and what to call them.
+    Constraint(UnreadKind, &'static str),
+    /// Pods or PDBs that cannot be decoded.
+    Undecodable,
     Other(&'static str),
+}
+
+impl UnreadResource {
+    pub(crate) const NAMESPACES: Self = Self::Constraint(UnreadKind::Namespaces, "namespaces");
+    pub(crate) const VOLUMES: Self = Self::Constraint(UnreadKind::Volumes, "volumes");
 }
 
 impl From<&'static str> for UnreadResource {
@@ -39,7 +49,8 @@ impl UnreadResources {
             UnreadResource::Budgets => "PDBs",
             UnreadResource::Nodes => "nodes",
             UnreadResource::Pods => "pods",
-            UnreadResource::Other(name) => name,
+            UnreadResource::Undecodable => "pods or PDBs",
+            UnreadResource::Constraint(_, name) | UnreadResource::Other(name) => name,
         };
         let cause = match &why {
             UnreadReason::Forbidden => "forbidden",
@@ -52,6 +63,22 @@ impl UnreadResources {
     /// Records an unread resource, with a free-form cause.
     pub(crate) fn explain(&mut self, subject: impl Into<UnreadResource>, cause: impl Into<String>) {
         self.add(subject, UnreadReason::Other(cause.into()));
+    }
+
+    /// Records what a prediction has not checked because of these doubts.
+    pub(crate) fn add_doubts(&mut self, doubts: impl IntoIterator<Item = Doubt>) {
+        for subject in doubts.into_iter().filter_map(Doubt::subject) {
+            self.explain(subject, "not simulated");
+        }
+    }
+
+    /// The constraints on replacements that may exist unseen.
+    pub(crate) fn constraints(&self) -> BTreeSet<UnreadKind> {
+        let kinds = self.0.values().filter_map(|entry| match entry {
+            (UnreadResource::Constraint(kind, _), UnreadReason::Forbidden) => Some(*kind),
+            _ => None,
+        });
+        kinds.collect()
     }
 
     pub(crate) fn has(&self, subject: UnreadResource) -> bool {

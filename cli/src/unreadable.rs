@@ -1,12 +1,57 @@
 //! What `check` makes of an object that cannot be decoded: no workload that may depend on the object counts as unharmed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_connect::objects::Unreadable;
 use drydock_drain::preflight::check::{
     DrainerKind, EffectMessage, UpgradeEffect, UpgradeOutcome, UpgradePrediction,
 };
 use drydock_drain::preflight::{Check, ClusterFacts, PodSummary};
+
+use crate::unread::{UnreadResource, UnreadResources};
+
+/// The nodes on which a pod that cannot be decoded uses an unknown amount of room.
+pub(crate) fn nodes_with_unknown_pods(
+    facts: &ClusterFacts,
+    objects: &BTreeSet<Unreadable>,
+) -> BTreeSet<String> {
+    let pods = objects.iter().filter(|object| object.kind == "Pod");
+    let pods: BTreeSet<_> = pods
+        .map(|pod| (pod.namespace.as_str(), pod.name.as_str()))
+        .collect();
+    let unknown = facts
+        .pod_summaries()
+        .filter(|pod| pods.contains(&(pod.namespace(), &*pod.name)));
+    unknown.map(|pod| pod.node.to_string()).collect()
+}
+
+/// Records the objects as not checked, in one entry for each kind and cause. `namespace` is the one that is checked, if not all are.
+pub(crate) fn summarize(
+    objects: &BTreeSet<Unreadable>,
+    namespace: Option<&str>,
+    unread: &mut UnreadResources,
+) {
+    let mut groups = BTreeMap::<_, (&Unreadable, usize)>::new();
+    for object in objects {
+        let is_decisive = ["Pod", "PodDisruptionBudget"].contains(&object.kind.as_str())
+            && namespace.is_none_or(|name| name == object.namespace);
+        groups
+            .entry((is_decisive, &object.kind, &object.cause))
+            .or_insert((object, 0))
+            .1 += 1;
+    }
+    for ((is_decisive, ..), (first, count)) in groups {
+        let subject = if is_decisive {
+            UnreadResource::Undecodable
+        } else {
+            "an object".into()
+        };
+        match count - 1 {
+            0 => unread.explain(subject, first.to_string()),
+            more => unread.explain(subject, format!("{first}; likewise {more} more")),
+        }
+    }
+}
 
 /// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that the object concerns, with a finding that names the object.
 /// No opt-in is proposed there.
@@ -58,5 +103,6 @@ fn finding(with: DrainerKind, object: &Unreadable) -> UpgradeEffect {
         is_accepted: false,
         is_warning: false,
         is_of_drydock: false,
+        doubt: None,
     }
 }

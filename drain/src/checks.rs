@@ -35,16 +35,23 @@ checks! {
     FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
     HookJobPending, HookNotAccepted, HookOrderConflict, HookSlot, HookWithoutBudget, HookWouldFail,
     HostPathData, InterceptorAnnotation, InterceptorFailsClosed, InterceptorRule, InterceptorSilent, InterceptorSkipped,
-    InterceptorUnknown, InvalidAnnotation, Job, KubectlRejects, LongGracePeriod, MultipleBudgets,
+    InterceptorUnknown, InvalidAnnotation, Job, KubectlRejects, LastEndpoint, LongGracePeriod, MultipleBudgets,
     NamespaceTerminating, NewNode, NoPreStop, NoReadinessProbe, NoRoom, NodeDeleting, NodeNotReady,
     NodeReplaced, NodeUnreachable, NotDeleting, NotReached, NotSelected, OtherScheduler, OwnPod,
     OwnServer, Paced, PinnedVolume, PodGroup, Protected, Released, ReplacementNotReady,
-    ReplacementUnschedulable, Restored, RunningWork, ScratchVolume, SharedVolume, SingleReplica,
+    ReplacementUnknown, ReplacementUnschedulable, Restored, RunningWork, SchedulingGate,
+    ScratchVolume, SharedVolume, SingleReplica,
     SpreadAtRisk, StaticPod, StaticPodStopped, StuckTerminating, Surged, Throttled, ToleratesEverything,
     TooManyInterceptors, UnderMaintenance, Unmanaged, UnmanagedPod, Unprotected, Webhook,
 }
 
 impl Check {
+    /// Whether the finding says that a workload loses its last ready replica, or a Service its last ready endpoint.
+    #[must_use]
+    pub const fn is_outage(self) -> bool {
+        matches!(self, Self::SingleReplica | Self::AllReplicas | Self::LastEndpoint)
+    }
+
     /// Whether the finding is about the PDBs of a pod.
     #[must_use]
     pub const fn is_about_budgets(self) -> bool {

@@ -68,6 +68,7 @@ impl CountedService {
 ///
 /// If every sibling has a Service of its own, as the brokers of Kafka do, clients expect one to be away at a time. So the pod's own
 /// Service is left out. One that its siblings have no counterpart of still counts, such as that of a database's primary.
+#[expect(clippy::needless_pass_by_value, reason = "iterators are passed by value")]
 pub fn counted_for<'s, 'p>(
     pod: LabeledPod<'p>,
     siblings: impl Iterator<Item = LabeledPod<'p>> + Clone,

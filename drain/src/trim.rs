@@ -6,13 +6,27 @@ use std::collections::BTreeMap;
 
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{
+    CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::node_drain::cordon_fields;
+
+/// The labels by which the scheduler keeps a volume's pods in its zone and region: each under its older name and its present one.
+pub(crate) const ZONE_LABELS: [[&str; 2]; 2] = [
+    [
+        "failure-domain.beta.kubernetes.io/zone",
+        "topology.kubernetes.io/zone",
+    ],
+    [
+        "failure-domain.beta.kubernetes.io/region",
+        "topology.kubernetes.io/region",
+    ],
+];
 
 #[derive(Deserialize)]
 struct Skimmed<'a> {
@@ -129,22 +143,31 @@ pub fn service(service: Service) -> Service {
     }
 }
 
-/// A PVC with only its name, namespace and spec.
+/// A PVC with only its name, namespace, time of deletion and spec.
 #[must_use]
 pub fn claim(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
-        metadata: name_only(claim.metadata),
+        metadata: ObjectMeta {
+            deletion_timestamp: claim.metadata.deletion_timestamp.clone(),
+            ..name_only(claim.metadata)
+        },
         spec: claim.spec,
         status: None,
     }
 }
 
-/// A `PersistentVolume` without `spec.csi`, and with only the name in its metadata.
+/// A `PersistentVolume` with an empty `spec.csi`, and with only its name and zone in its metadata.
 #[must_use]
 pub fn volume(mut volume: PersistentVolume) -> PersistentVolume {
-    volume.metadata = name_only(volume.metadata);
+    let labels = entries(volume.metadata.labels.as_ref(), |key| {
+        ZONE_LABELS.as_flattened().contains(&key)
+    });
+    volume.metadata = ObjectMeta {
+        labels,
+        ..name_only(volume.metadata)
+    };
     if let Some(spec) = &mut volume.spec {
-        spec.csi = None;
+        spec.csi = spec.csi.take().map(|_| CSIPersistentVolumeSource::default());
     }
     volume
 }

@@ -12,7 +12,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::names::sanitized;
+use crate::names::{MAX_NAME_BYTES, sanitized};
 use crate::resize::TemplateSize;
 use crate::surge::{
     ArgoRollout, NoSurgeReason, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode, SurgeOptIn,
@@ -94,6 +94,7 @@ pub struct WorkloadSummary {
     /// Whether it controls another workload, and so [is a coordinator](PodFacts::is_coordinator).
     pub(crate) controls_workload: bool,
     pub(crate) template_size: TemplateSize,
+    pub(crate) has_scheduling_gates: bool,
     autoscaler: Option<Autoscaler>,
     is_data_store: bool,
 }
@@ -125,7 +126,14 @@ impl From<&StatefulSet> for WorkloadSummary {
     fn from(set: &StatefulSet) -> Self {
         let spec = &set.spec;
         Self {
-            stateful_set: Some(spec.into()),
+            stateful_set: Some(surge::StatefulSet {
+                update_revision: set
+                    .status
+                    .as_ref()
+                    .and_then(|status| status.update_revision.clone())
+                    .unwrap_or_default(),
+                ..spec.into()
+            }),
             ..Self::new("statefulset", &set.metadata, spec.replicas, &spec.template)
         }
     }
@@ -156,6 +164,10 @@ impl WorkloadSummary {
                 .and_then(|metadata| metadata.labels.clone()),
             controls_workload: false,
             template_size: template.spec.as_ref().map(TemplateSize::of).unwrap_or_default(),
+            has_scheduling_gates: template
+                .spec
+                .iter()
+                .any(|spec| spec.scheduling_gates.iter().any(|all| !all.is_empty())),
             autoscaler: None,
             is_data_store: is_data_store(template),
         }
@@ -205,6 +217,21 @@ impl WorkloadSummary {
             shell::quoted(namespace),
         );
         is_offered.then(|| format!("kubectl annotate {object} -n {namespace} {SURGE_ANNOTATION}=true"))
+    }
+
+    /// Whether the pod's replacement is made from a template that differs from the pod's, and that no update would bring in by
+    /// itself.
+    pub(crate) fn has_newer_template(&self, pod: &Pod) -> bool {
+        let revision = pod
+            .metadata
+            .labels
+            .as_ref()
+            .and_then(|all| all.get("controller-revision-hash"));
+        self.stateful_set.as_ref().is_some_and(|set| {
+            set.is_on_delete
+                && !set.update_revision.is_empty()
+                && revision.is_some_and(|own| *own != set.update_revision)
+        })
     }
 
     /// Who would revert a manual change of the workload's replica count.
@@ -385,6 +412,7 @@ impl Workloads {
             {
                 facts.template = deployment.template.clone();
                 workload.is_data_store = other.is_data_store;
+                workload.has_scheduling_gates = other.has_scheduling_gates;
                 workload.template_size = other.template_size.clone();
             }
             // Drop the template's labels. They serve to detect an operator that manages a PDB by adding the PDB's label to
@@ -439,10 +467,25 @@ impl Workloads {
     }
 
     pub(crate) fn of_metadata(&self, pod: &ObjectMeta) -> Option<&WorkloadSummary> {
-        self.get(
+        let (namespace, name) = (
             pod.namespace.as_deref().unwrap_or_default(),
-            &pod_fields::workload_of(pod)?,
-        )
+            pod_fields::workload_of(pod)?,
+        );
+        // Kubernetes cuts a Deployment's name so that its ReplicaSet's name fits. See `generateReplicaSetName` in
+        // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/controller/deployment/sync.go>.
+        if pods::controller(pod)
+            .is_none_or(|owner| owner.kind != "ReplicaSet" || owner.name.len() < MAX_NAME_BYTES)
+        {
+            return self.get(namespace, &name);
+        }
+        let from = self.0.range((namespace.to_owned(), name.clone())..);
+        let mut alike = from
+            .take_while(|(key, _)| key.0 == namespace && key.1.starts_with(&name))
+            .map(|(_, one)| one);
+        alike.find(|one| {
+            let mut wanted = one.template_labels.iter().flatten();
+            wanted.all(|(key, value)| pod.labels.as_ref().and_then(|all| all.get(key)) == Some(value))
+        })
     }
 
     /// Looks up a workload by its name as kubectl writes it: `deployment/web`.

@@ -100,4 +100,18 @@ items:
   metadata: {name: engine-a, namespace: storage}
   spec: {minAvailable: 1, selector: {matchLabels: {app: engine-a}}}
   status: {expectedPods: 1, currentHealthy: 1, desiredHealthy: 1, disruptionsAllowed: 0}
+# Webhooks that see every new pod, as those of a service mesh and a policy engine do. They change no verdict.
+- apiVersion: admissionregistration.k8s.io/v1
+  kind: MutatingWebhookConfiguration
+  metadata: {name: mesh}
+  webhooks:
+  - name: inject.mesh.example.com
+    rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+- apiVersion: admissionregistration.k8s.io/v1
+  kind: ValidatingWebhookConfiguration
+  metadata: {name: policy}
+  webhooks:
+  - name: validate.policy.example.com
+    failurePolicy: Fail
+    rules: [{apiGroups: ["*"], apiVersions: ["*"], operations: [CREATE, UPDATE], resources: ["*"]}]
 kind: List

@@ -1,6 +1,6 @@
 //! The end of the summary of `check`: the commands that opt workloads in to surges, and what running one means.
 
-use drydock_drain::preflight::check::WorkloadPrediction;
+use drydock_drain::preflight::check::{Assumption, UpgradeOutcome, WorkloadPrediction};
 
 use super::bridge::InstallationState;
 use super::summary::{Detail, OptIn};
@@ -39,13 +39,22 @@ impl OptIn {
                 .to_owned(),
             "If you deploy a workload from Git or a chart, put the annotation there too.".to_owned(),
         ];
+        sentences.extend((detail != Detail::Wide).then(|| Assumption::ReadyBesideOldPod.to_string()));
+        let is_doubtful = |one: &WorkloadPrediction| {
+            one.opt_in_command.is_some() && one.after_opt_in != UpgradeOutcome::Unharmed
+        };
+        let proviso = if workloads.iter().any(is_doubtful) {
+            ", if replacements can start"
+        } else {
+            ""
+        };
         sentences.extend(
             (count > limit).then(|| format!("These are the first {limit} commands; -o wide lists all.")),
         );
         let commands = proposed.into_iter().take(limit);
         Some(Self {
             title: format!(
-                "Opt in, and {} will stay up and block no drain",
+                "Opt in, and {} will stay up and block no drain{proviso}",
                 counted(count, "more workload")
             ),
             sentences,

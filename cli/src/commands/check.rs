@@ -9,7 +9,7 @@ use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict, propose_opt_ins};
-use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker};
+use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::surge::SurgeMode;
 use drydock_drain::trim;
@@ -48,6 +48,8 @@ struct CheckScope<'a> {
     scenario: UpgradeScenario,
     /// The pods from a dump. If this is `None`, they are listed from the cluster.
     pods: Option<Vec<PackedPod>>,
+    /// Whether the objects come from several files, which were saved at different times.
+    is_saved_gradually: bool,
 }
 
 pub(super) async fn run(
@@ -106,6 +108,9 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
             None => Error::Forbidden(unknown("check needs permission to list poddisruptionbudgets")),
         });
     }
+    if forecast.not_checked.has(UnreadResource::Undecodable) {
+        return Err(Error::Undecodable);
+    }
     let lacks = |subject| forecast.absent_kinds.is_some() && forecast.not_checked.has(subject);
     if lacks(UnreadResource::Pods) || lacks(UnreadResource::Nodes) {
         let what = if lacks(UnreadResource::Pods) {
@@ -146,7 +151,7 @@ async fn of_dump(
         note(&format!("Warning: {}", printable(warning)));
     }
     let mut scope = scope(&dump.session, namespace, flags).await?;
-    scope.pods = Some(dump.pods);
+    (scope.pods, scope.is_saved_gradually) = (Some(dump.pods), dump.has_several_files);
     let (mut forecast, _) = Box::pin(forecast(&dump.session, scope, clock)).await?;
     for (subject, why) in dump.missing_subjects {
         forecast.not_checked.explain(subject, why);
@@ -182,6 +187,7 @@ async fn scope<'a>(
             ..UpgradeScenario::default()
         },
         pods: None,
+        is_saved_gradually: false,
     })
 }
 
@@ -196,6 +202,7 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> CheckScope<'s
             ..UpgradeScenario::default()
         },
         pods: None,
+        is_saved_gradually: false,
     }
 }
 
@@ -269,8 +276,9 @@ async fn forecast(
     }
     for object in &*session.unreadable() {
         crate::unreadable::weaken_prediction(&mut upgrade, &facts, object);
-        read.unread().explain("an object", object.to_string());
     }
+    crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
+    read.unread().add_doubts(upgrade.doubts.iter().copied());
     let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
         let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
         of_effects.chain(&mut workload.opt_in_command)
@@ -311,9 +319,9 @@ async fn read_facts(
     let all: Vec<Namespace> = match (all, scope.namespace) {
         (Err(error), Some(name)) if error.is_forbidden() => {
             let own = session.get(None, name).await.map(|own| vec![own]);
-            read.or_default("namespaces", own)?
+            read.or_default(UnreadResource::NAMESPACES, own)?
         }
-        (all, _) => read.or_default("namespaces", all)?,
+        (all, _) => read.or_default(UnreadResource::NAMESPACES, all)?,
     };
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
     if let Some(name) = scope.namespace {
@@ -335,6 +343,8 @@ async fn read_facts(
     // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
     facts.budgets.retain(|one| !is_placeholder(&one.metadata));
     facts.hooks.retain(|one| !is_placeholder(&one.metadata));
+    facts.unread = read.unread().constraints();
+    facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     Ok((facts, installation, bridge))
 }
 
@@ -446,8 +456,13 @@ async fn read_pods(
             let within = scope.namespace.filter(|_| all_nodes.is_empty());
             let pods = match list(within).await {
                 Err(Error::Forbidden(_)) if within != scope.namespace => {
-                    read.unread()
-                        .add("the room that other namespaces use", UnreadReason::Forbidden);
+                    read.unread().add(
+                        UnreadResource::Constraint(
+                            UnreadKind::OtherPods,
+                            "the room that other namespaces use",
+                        ),
+                        UnreadReason::Forbidden,
+                    );
                     list(scope.namespace).await?
                 }
                 pods => pods?,
@@ -458,6 +473,7 @@ async fn read_pods(
     let mut facts = ClusterFacts {
         spec: scope.spec.clone(),
         all_nodes,
+        is_saved_gradually: scope.is_saved_gradually,
         ..ClusterFacts::default()
     };
     let chosen: BTreeSet<&str> = scope.nodes.iter().map(String::as_str).collect();

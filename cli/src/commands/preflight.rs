@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
 use drydock_drain::pods::PodProfile;
-use drydock_drain::preflight::{Check, ClusterFacts, Finding, PodPacker, Severity, predict};
+use drydock_drain::preflight::{Check, ClusterFacts, Finding, PodPacker, Severity, UnreadKind, predict};
 use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use futures_util::FutureExt as _;
@@ -156,32 +156,36 @@ async fn check(
     let owned = namespaces_of(&facts);
     let namespaces = owned.iter().map(String::as_str).collect();
     let is_small = facts.all_nodes.len() <= most_nodes;
+    let other_pods = UnreadResource::Constraint(UnreadKind::OtherPods, "other pods");
     let others = async {
         let resident = |pod| Some(packer.summarize(&pod));
         if is_small {
-            return tokio::try_join!(read.all_as("other pods", resident), read.all("eviction requests"));
+            return tokio::try_join!(read.all_as(other_pods, resident), read.all("eviction requests"));
         }
         read.unread().explain("free resources", "preflight checks them");
         Ok((
-            read.within_as("other pods", &namespaces, resident).await?,
+            read.within_as(other_pods, &namespaces, resident).await?,
             Vec::new(),
         ))
     };
     let has_custom_resource_pods = facts.has_custom_resource_pods();
     let (others, all, add_workloads, ()) = tokio::try_join!(
         Box::pin(others),
-        read.all::<Namespace>("namespaces"),
+        read.all::<Namespace>(UnreadResource::NAMESPACES),
         Box::pin(read_workloads(&read, has_custom_resource_pods, &namespaces)),
         Box::pin(read_drydock(session, &read, &mut facts, &namespaces, clock)),
     )?;
     add_workloads(&mut facts);
     (facts.all_pods, facts.requests) = others;
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    facts.unread = read.unread().constraints();
+    facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     let mut prediction = predict(&facts, session.cluster_time(clock));
     for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
         *command = session.for_same_cluster(command);
     }
-    let unread = read.into_unread();
+    let mut unread = read.into_unread();
+    unread.add_doubts(prediction.findings.iter().filter_map(|one| one.doubt));
     Ok((facts, PreflightResult { prediction, unread }))
 }
 
@@ -209,18 +213,24 @@ pub(super) async fn read_workloads(
         found.claims,
     ) = tokio::try_join!(
         read.within(UnreadResource::Budgets, namespaces),
-        read.within("quotas", namespaces),
-        read.within("LimitRanges", namespaces),
+        read.within(
+            UnreadResource::Constraint(UnreadKind::Quotas, "quotas"),
+            namespaces
+        ),
+        read.within(
+            UnreadResource::Constraint(UnreadKind::Quotas, "LimitRanges"),
+            namespaces
+        ),
         read.within_as("Services", namespaces, |one| Some(trim::service(one))),
         Box::pin(read.workloads(namespaces)),
         Box::pin(read.webhooks(has_custom_resource_pods).map(Ok)),
-        read.within_as("volumes", namespaces, |one| Some(trim::claim(one))),
+        read.within_as(UnreadResource::VOLUMES, namespaces, |one| Some(trim::claim(one))),
     )?;
     if !found.claims.is_empty() {
         let specs = found.claims.iter().flat_map(|claim| &claim.spec);
         let bound: BTreeSet<_> = specs.map(|spec| &spec.volume_name).collect();
         let keep = |one: PersistentVolume| bound.contains(&one.metadata.name).then(|| trim::volume(one));
-        found.volumes = read.all_as("volumes", keep).await?;
+        found.volumes = read.all_as(UnreadResource::VOLUMES, keep).await?;
     }
     Ok(move |facts: &mut ClusterFacts| {
         facts.budgets = found.budgets;

@@ -83,6 +83,8 @@ pub(crate) struct Dump {
     has_stored_pods: bool,
     bytes: u64,
     count: usize,
+    /// How many files have contributed objects.
+    files: usize,
     /// The latest timestamp found in the pods, the nodes and the nodes' Leases. It estimates when the dump
     /// was made.
     time: Option<Timestamp>,
@@ -107,6 +109,7 @@ pub(crate) struct OpenedDump {
     pub(crate) missing_subjects: Vec<(UnreadResource, String)>,
     /// A warning that the dump lacks some of its pods' nodes. If more than half are missing, `missing_subjects` says so instead.
     pub(crate) warning: Option<String>,
+    pub(crate) has_several_files: bool,
 }
 
 impl Dump {
@@ -155,7 +158,7 @@ impl Dump {
     /// error. The caller reports that error unless the dump also has a copy of the pod with a phase.
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
         let failed = |fault: DumpError| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
-        let before = self.bytes;
+        let (before, objects_before) = (self.bytes, self.count);
         let read = if path == Path::new("-") {
             self.read_stream(io::stdin().lock(), 0)
         } else if path.is_dir() {
@@ -167,6 +170,7 @@ impl Dump {
             let file = File::open(path).map_err(DumpError::from);
             file.and_then(|file| self.read_stream(&file, file.metadata()?.len()))
         };
+        self.files += usize::from(self.count > objects_before);
         for (key, line) in self.manifests.drain(..) {
             let error = failed(DumpError::NoStatus(line, truncated(&key.1).into_owned()));
             manifests.push((key, error));
@@ -276,7 +280,7 @@ impl Dump {
                     format!("the {kind} is not valid: {error}"),
                 ));
             }
-            let object = Unreadable::new(kind, json, &error);
+            let object = Unreadable::new(kind, json, &error).with_field(json, known.validate);
             let Some(Ok(placeholder)) = object.placeholder(json).map(|json| read(&json)) else {
                 return Err(DumpError::Invalid(line, object.to_string()));
             };
@@ -339,12 +343,12 @@ impl Dump {
             absent_kinds: absent.map(|known| known.resource.kind.as_str()).collect(),
             missing_subjects,
             warning: coverage::few_missing_nodes(&self.objects, &self.pods),
+            has_several_files: self.files > 1,
             pods: self.pods,
             session: api::session(self.objects, time.map_or(now, |time| time.min(now)), same_cluster),
         };
-        for object in self.unreadable {
-            opened.session.add_unreadable(object);
-        }
+        // One fault of a collector can spoil every object, so `check` sums them up instead of warning of each.
+        opened.session.unreadable().extend(self.unreadable);
         opened
     }
 }

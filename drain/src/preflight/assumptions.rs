@@ -16,6 +16,8 @@ const MAX_NAMED_WORKLOADS: usize = 3;
 /// One assumption of the prediction. Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assumption {
+    /// What almost every pod depends on, so that a doubt about it would say nothing about any one workload.
+    Admitted,
     /// Some replacements cannot start, as when they fit on no node, and `--spare-nodes` was not given.
     NoSpareNode,
     /// Some pods have volumes on their nodes, and `--spare-nodes` was not given, so the nodes are assumed to return with their
@@ -29,13 +31,8 @@ pub enum Assumption {
     OnlyStarted(Vec<String>),
     /// A NodeRollout drains several nodes at once, but each drain was simulated alone.
     CapacityForSeveralDrains,
-    /// Some pods use a scheduler other than the default one, which is not simulated. Their replacements are assumed to fit.
-    OtherScheduler,
-    /// Some replacements that a drain waits for have `ResourceClaims`, and it is unknown whether other nodes have free devices.
-    Devices,
-    /// Some pods have a do-not-evict annotation. Drydock's own drains can wait for such pods, but our eviction webhook normally
-    /// does not make other programs wait for them.
-    DoNotEvictNeedsOwnDrain,
+    /// Some pods on Karpenter's nodes have its do-not-evict annotation, which other drainers ignore.
+    KarpenterWaits,
     /// Some pods have no controller, or have emptyDir data. Other programs evict them through our eviction webhook, whereas
     /// Drydock's own drains stop at them.
     OtherDrainerDeletes,
@@ -54,8 +51,7 @@ impl Assumption {
             (Check::ReplacementUnschedulable, lacks_spares, Self::NoSpareNode),
             (Check::PinnedVolume, lacks_spares, Self::NodesReturn),
             (Check::Surged, true, Self::ReadyBesideOldPod),
-            (Check::OtherScheduler, true, Self::OtherScheduler),
-            (Check::BusyPod, has_bridge, Self::DoNotEvictNeedsOwnDrain),
+            (Check::BusyPod, has_bridge, Self::KarpenterWaits),
             (Check::Unmanaged, has_bridge, Self::OtherDrainerDeletes),
             (Check::EmptyDir, has_bridge, Self::OtherDrainerDeletes),
         ];
@@ -69,6 +65,7 @@ impl Assumption {
 impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Admitted => f.write_str("check assumes that admission webhooks and policies accept new pods, and that their images, ServiceAccounts, Secrets and ConfigMaps still exist."),
             Self::NoSpareNode => f.write_str("check assumes that no spare node is added. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),
             Self::NodesReturn => f.write_str("check assumes that each node returns with its disks. If nodes are replaced, use --spare-nodes 1."),
             Self::ReadyBesideOldPod => {
@@ -83,12 +80,7 @@ impl fmt::Display for Assumption {
                 }
             }
             Self::CapacityForSeveralDrains => f.write_str("check simulates each drain alone. Nodes that are drained at once may compete for room on the other nodes."),
-            Self::OtherScheduler => f.write_str("check simulates only the default scheduler, and assumes that the pods of other schedulers find room."),
-            Self::Devices => f.write_str("check cannot tell whether other nodes have free devices for ResourceClaims."),
-            Self::DoNotEvictNeedsOwnDrain => {
-                f.write_str("check assumes that Drydock itself drains the nodes. Through the eviction bridge, other drainers wait for \
-                    an EvictionHook, but not for a pod with a do-not-evict annotation.")
-            }
+            Self::KarpenterWaits => f.write_str("check assumes that Karpenter drains its nodes. Other drainers do not wait for karpenter.sh/do-not-disrupt."),
             Self::OtherDrainerDeletes => f.write_str("check assumes that your drainer evicts pods without a controller and pods with emptyDir data. \
                     Drydock's own drains stop at them."),
             Self::Deadline(limit) => {

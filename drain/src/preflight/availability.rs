@@ -9,6 +9,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
+use super::doubt::Doubt;
 use super::losses::WorkOutcome;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
@@ -19,6 +20,16 @@ use crate::checks::Check;
 use crate::names::truncated;
 use crate::surge::NoSurgeReason;
 use crate::{budgets, operators, pods};
+
+/// Why an evicted pod may stay without a replacement for the rest of an upgrade, even if its node returns.
+#[derive(Debug, Clone)]
+pub(super) enum LastingLoss {
+    /// Admission rejects every pod like this one, for this reason.
+    Refused(String),
+    /// For this reason, which may end by itself, as when other pods free a quota.
+    Likely(String),
+    Doubted(Doubt),
+}
 
 /// A pod that the drain wants to evict.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -31,8 +42,11 @@ pub(super) struct SimulatedEviction<'a> {
     pub(super) is_blocked_by_budget: bool,
     /// Whether a hook limits how many of the pods that it selects, this one included, are evicted at a time.
     pub(super) has_group: bool,
-    /// How many pods a hook lets be unavailable at once, and that hook's name, if the limit holds for the whole drain.
-    pub(super) group_limit: Option<(usize, &'a str)>,
+    /// How many pods each hook lets be unavailable at once, and that hook's name, if the limit holds for the whole drain.
+    pub(super) group_limits: Vec<(usize, &'a str)>,
+    /// Whether a hook calls the pod or runs a Job for it before the eviction.
+    pub(super) is_prepared: bool,
+    pub(super) lasting_loss: Option<LastingLoss>,
     /// Whether a hook may block the eviction indefinitely, because the pod is broken or a `wait` hook's CEL expression fails.
     pub(super) may_stay_for_hook: bool,
     pub(super) work: WorkOutcome,
@@ -41,6 +55,13 @@ pub(super) struct SimulatedEviction<'a> {
     /// Whether the predicted surge, or its absence, depends on a guess between `--surge=annotated` and `--surge=all`, because
     /// the controller's flag could not be read.
     pub(super) is_assumed: bool,
+}
+
+impl<'a> SimulatedEviction<'a> {
+    /// The lowest of the `group_limits`.
+    pub(super) fn group_limit(&self) -> Option<(usize, &'a str)> {
+        self.group_limits.iter().copied().min()
+    }
 }
 
 /// For each evicted pod that is a ready replica of a workload, the finding about that workload's availability. Pods that run to
@@ -73,6 +94,11 @@ pub(super) fn findings<'a>(
             let last = evictions.iter().rfind(|one| !one.surge_outcome.is_surged());
             finding.remedy =
                 last.and_then(|last| remedy(cluster, last, finding.check == Check::SingleReplica));
+            if let Some(LastingLoss::Refused(why)) = last.and_then(|last| last.lasting_loss.as_ref()) {
+                finding = finding
+                    .because(format!("no replacement pod can be created: {why}"))
+                    .with_remedy(ADMIT);
+            }
         }
         if is_assumed {
             let (message, mode) = (&finding.message, facts.surge);
@@ -84,6 +110,8 @@ pub(super) fn findings<'a>(
     findings
 }
 
+pub(super) const ADMIT: &str =
+    "Before you drain, change the pod template or the namespace so that new pods are admitted.";
 const NO_ROOM: &str = "there is no room for a replacement";
 const MAKE_ROOM: &str = "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, \
     run check with --spare-nodes 1.";
@@ -100,6 +128,13 @@ pub(super) fn with_surge_advice(
     surge_outcome: &SurgeOutcome,
     mut finding: Finding,
 ) -> Finding {
+    if let Some(why) = cluster.limits.refusal(pod) {
+        finding.cause = format!(
+            "{}, and no replacement pod can be created: {why}",
+            finding.summary()
+        );
+        return finding.with_remedy(ADMIT);
+    }
     let (skip, cause, remedy) = match surge_outcome {
         SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
             finding.cause = format!("{}, and {NO_ROOM}", finding.summary());
@@ -230,9 +265,9 @@ fn remedy(
 /// The limit and the name of the hook that keeps some replicas running. `None` unless all `ready` replicas are evicted without a
 /// surge, under the same hook, and that hook's limit is below `ready`.
 fn hook_limit<'a>(evictions: &[&SimulatedEviction<'a>], ready: usize) -> Option<(usize, &'a str)> {
-    let (limit, hook) = evictions.first()?.group_limit?;
+    let (limit, hook) = evictions.first()?.group_limit()?;
     let is_paced = |one: &&SimulatedEviction<'a>| {
-        !one.surge_outcome.is_surged() && one.group_limit == Some((limit, hook))
+        !one.surge_outcome.is_surged() && one.group_limit() == Some((limit, hook))
     };
     let are_all_paced = evictions.len() == ready && evictions.iter().all(is_paced);
     (are_all_paced && limit < ready).then_some((limit, hook))

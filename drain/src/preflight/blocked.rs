@@ -32,6 +32,7 @@ pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
             is_plain: false,
             order: SchedulingOrder::InTurn,
             template_sized: None,
+            doubts_come_true: false,
         };
         let simulation = Simulation::new(&cluster, &drain);
         simulation

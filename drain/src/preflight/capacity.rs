@@ -9,6 +9,7 @@ use super::counted::RunningPods;
 use super::facts::ClusterFacts;
 use super::index::PodLabelIndex;
 use super::memo::LruMemo;
+use super::neighbors::RepellingPods;
 use super::node_equivalence::{NodeEquivalence, is_schedulable, name};
 use super::node_groups::RequestsKey;
 use super::pod_summary::PodSummary;
@@ -81,6 +82,7 @@ pub(super) struct ClusterCapacity<'a> {
     pub(super) schedulable: BTreeMap<&'a str, SchedulableNode<'a>>,
     pub(super) equivalence: NodeEquivalence<'a>,
     pub(super) pods: RunningPods<'a>,
+    pub(super) repelling: RepellingPods<'a>,
     /// By priority and resource, the free amount on each schedulable node, in ascending order.
     free: LruMemo<(i32, String), Vec<i128>>,
     pub(super) namespaces: &'a BTreeMap<String, Namespace>,
@@ -107,6 +109,7 @@ impl<'a> ClusterCapacity<'a> {
             equivalence: NodeEquivalence::new(nodes.values().copied().collect()),
             nodes,
             schedulable,
+            repelling: RepellingPods::new(&labelled.all),
             pods: RunningPods::new(labelled),
             free: LruMemo::new(),
             namespaces: &facts.namespaces,

@@ -13,16 +13,17 @@ use k8s_openapi::api::core::v1::Pod;
 pub use super::accepted::{IGNORE_ANNOTATION, Ignore, InvalidIgnore};
 pub use super::assumptions::Assumption;
 use super::cluster::IndexedCluster;
-use super::effects::{EffectCollector, key};
+use super::effects::EffectCollector;
 use super::facts::ClusterFacts;
+use super::lost_pods::LostPods;
 pub use super::opt_in::propose as propose_opt_ins;
 use super::outcome::{FindingOutcome, OutcomePredictor};
 pub use super::outcome::{NEVER_BEGUN, UpgradeOutcome};
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::PackedPod;
-use super::replaced::NodeBoundPods;
 use super::report::FindingCollector;
 use super::scope::{SchedulingOrder, SimulatedDrain};
+use super::serving::key;
 pub use super::upgrade::{
     DrainerKind, EffectMessage, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
 };
@@ -48,6 +49,13 @@ fn by_node(facts: &ClusterFacts) -> BTreeMap<&str, Vec<&PackedPod>> {
     by_node
 }
 
+fn rules_without_drydock() -> DrainRules {
+    DrainRules::of(&NodeMaintenanceSpec {
+        daemon_set_pods: Some(DaemonSetPods::Ignore),
+        ..NodeMaintenanceSpec::default().evicting_every_pod()
+    })
+}
+
 fn rules_with_drydock(facts: &ClusterFacts, scenario: &UpgradeScenario) -> DrainRules {
     let mut spec = facts.spec.clone();
     if scenario.bridge.is_some() {
@@ -63,11 +71,8 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
     let ours = rules_with_drydock(facts, scenario);
-    let plain = DrainRules::of(&NodeMaintenanceSpec {
-        daemon_set_pods: Some(DaemonSetPods::Ignore),
-        ..NodeMaintenanceSpec::default().evicting_every_pod()
-    });
-    let (by_node, mut node_bound) = (by_node(facts), NodeBoundPods::default());
+    let plain = rules_without_drydock();
+    let (by_node, mut lost) = (by_node(facts), LostPods::default());
     let (mut effects, mut report) = (
         EffectCollector::new(&cluster, scenario),
         FindingCollector::default(),
@@ -75,11 +80,6 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
     for (name, packed) in &by_node {
         let unpacked: Vec<_> = packed.iter().map(|pod| pod.unpack()).collect();
         let pods = &Vec::from_iter(&unpacked);
-        if scenario.spare_nodes > 0 {
-            for (packed, found) in packed.iter().zip(pods) {
-                node_bound.count(&cluster, packed, &found.pod);
-            }
-        }
         let node = cluster.capacity.nodes.get(name).copied();
         // Apply the behavior of other upgrade programs only if the upgrade is not a NodeRollout, which Drydock drains itself.
         let upgrader_node = node.filter(|_| !scenario.is_rollout);
@@ -99,10 +99,18 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             is_plain,
             order: SchedulingOrder::InTurn,
             template_sized: None,
+            doubts_come_true: false,
         });
         let (plain_walk, our_walk) = (walk(&cluster, &plain), walk(&cluster, &ours));
         effects.add_evicted(&plain_walk);
         effects.add_evicted(&our_walk);
+        lost.count(
+            &cluster,
+            packed,
+            pods,
+            [&plain_walk, &our_walk],
+            scenario.spare_nodes > 0,
+        );
         let mut columns = FindingComparison {
             without_drydock: outcomes(&cluster, &predictor, &plain, &plain_walk),
             with_drydock: outcomes(&cluster, &predictor, &ours, &our_walk),
@@ -125,17 +133,16 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             let deadline = node.filter(|_| waits).and_then(|node| bridge.deadline_on(node));
             effects.assumptions.extend(deadline.map(Assumption::Deadline));
         }
-        let awaiting = upgrader::awaiting_devices(&cluster, pods, !spares.is_empty());
-        if columns.add_device_risks(!spares.is_empty()) || !awaiting.is_empty() {
-            effects.assumptions.insert(Assumption::Devices);
-        }
-        columns.without_drydock.extend(awaiting.iter().cloned());
-        columns.with_drydock.extend(awaiting);
         effects.add(columns);
     }
-    effects.add_replaced_nodes(&node_bound);
+    effects.add_lost(&lost);
     let (workloads, assumptions) = effects.finish();
+    let counted = workloads
+        .iter()
+        .flat_map(|one| &one.findings)
+        .filter(|one| !one.is_accepted);
     UpgradePrediction {
+        doubts: counted.filter_map(|one| one.doubt).collect(),
         nodes: by_node.len(),
         nodes_at_once: scenario.nodes_at_once,
         spare_nodes: scenario.spare_nodes,
@@ -148,6 +155,39 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
 /// The findings of a drain, each with its outcome. `in_turn` is a simulation of the drain in which replacements were placed in
 /// the order of the evictions.
 fn outcomes<'d>(
+    cluster: &IndexedCluster<'_>,
+    predictor: &OutcomePredictor<'_>,
+    drain: &SimulatedDrain<'d>,
+    in_turn: &PlanWalk<'_>,
+) -> Vec<FindingOutcome<'d>> {
+    let mut all = outcomes_at_either_size(cluster, predictor, drain, in_turn);
+    if in_turn.doubts.is_empty() {
+        return all;
+    }
+    let failing = SimulatedDrain {
+        doubts_come_true: true,
+        ..drain.clone()
+    };
+    let failed = walk(cluster, &failing);
+    let harm = |one: &FindingOutcome<'_>| (key(one.pod), one.outcome.uncertain());
+    let known: BTreeSet<_> = all.iter().map(harm).collect();
+    for one in judged(predictor, drain.pods, &failing, &failed) {
+        if one.outcome != UpgradeOutcome::Unharmed
+            && !known.contains(&harm(&one))
+            && let Some(doubt) = failed.doubts.behind(one.pod)
+        {
+            all.push(FindingOutcome::new(
+                one.pod,
+                doubt.weaken(&one.finding),
+                one.outcome.uncertain(),
+            ));
+        }
+    }
+    all
+}
+
+/// Like [`outcomes`], if every replacement starts about which there is a doubt.
+fn outcomes_at_either_size<'d>(
     cluster: &IndexedCluster<'_>,
     predictor: &OutcomePredictor<'_>,
     drain: &SimulatedDrain<'d>,
@@ -168,6 +208,28 @@ fn outcomes<'d>(
     )
 }
 
+/// The outcomes of one simulation. They borrow their pods from `pods`, so that they can outlive the simulation.
+fn judged<'d>(
+    predictor: &OutcomePredictor<'_>,
+    pods: &[&'d ParsedPod],
+    drain: &SimulatedDrain<'_>,
+    walk: &PlanWalk<'_>,
+) -> Vec<FindingOutcome<'d>> {
+    let pods: HashMap<_, &'d Pod> = pods
+        .iter()
+        .map(|found| (std::ptr::from_ref(&found.pod), &found.pod))
+        .collect();
+    let all = predictor.outcomes(walk, drain.is_plain).into_iter();
+    all.filter_map(|one| {
+        Some(FindingOutcome::new(
+            pods.get(&std::ptr::from_ref(one.pod))?,
+            one.finding,
+            one.outcome,
+        ))
+    })
+    .collect()
+}
+
 /// Like [`outcomes`], for one size of the replacements. `pods` are those of the drain.
 fn outcomes_in_any_order<'d>(
     cluster: &IndexedCluster<'_>,
@@ -176,25 +238,8 @@ fn outcomes_in_any_order<'d>(
     drain: &SimulatedDrain<'_>,
     in_turn: &PlanWalk<'_>,
 ) -> Vec<FindingOutcome<'d>> {
-    let pods: HashMap<_, &'d Pod> = pods
-        .iter()
-        .map(|found| (std::ptr::from_ref(&found.pod), &found.pod))
-        .collect();
-    // Look up each finding's pod again in `pods`: the finding borrows its pod from a simulation, and must outlive that
-    // simulation.
-    let judged = |drain: &SimulatedDrain<'_>, walk: &PlanWalk<'_>| -> Vec<FindingOutcome<'d>> {
-        let all = predictor.outcomes(walk, drain.is_plain).into_iter();
-        all.filter_map(|one| {
-            Some(FindingOutcome::new(
-                pods.get(&std::ptr::from_ref(one.pod))?,
-                one.finding,
-                one.outcome,
-            ))
-        })
-        .collect()
-    };
     if in_turn.contended.is_empty() {
-        return judged(drain, in_turn);
+        return judged(predictor, pods, drain, in_turn);
     }
     // Workloads compete for capacity, and the scheduler's order is unknown, so simulate both extremes. A finding is certain if it
     // occurs even when the workload is placed first, and merely possible if it occurs only when the workload is placed last.
@@ -204,7 +249,7 @@ fn outcomes_in_any_order<'d>(
                 order,
                 ..drain.clone()
             };
-            judged(&drain, &walk(cluster, &drain))
+            judged(predictor, pods, &drain, &walk(cluster, &drain))
         });
     let certain: BTreeSet<_> = first
         .iter()

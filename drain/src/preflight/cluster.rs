@@ -16,6 +16,7 @@ use super::pod_summary::can_finish;
 use super::requests::RequestIndex;
 use super::serving::{ReadyCounts, served_by};
 use super::webhooks::Webhooks;
+use crate::services::{CountedService, LabeledPod};
 use crate::surge;
 
 pub(super) struct IndexedCluster<'a> {
@@ -32,9 +33,13 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) exclusive_claims: BTreeSet<(&'a str, &'a str)>,
     /// Namespace and name of the `ReadWriteMany` PVCs.
     pub(super) shared_claims: BTreeSet<(&'a str, &'a str)>,
+    /// Namespace and name of the PVCs that disappear once no pod uses them.
+    pub(super) deleted_claims: BTreeSet<(&'a str, &'a str)>,
     /// See [`ClusterFacts::workloads_with_workers`].
     pub(super) with_workers: BTreeSet<(&'a str, String)>,
     services: SelectorIndex<'a>,
+    /// For each Service whose outage counts, by its position, how many ready endpoints it has.
+    endpoints: Vec<Option<(CountedService, usize)>>,
     pub(super) now: Timestamp,
 }
 
@@ -57,6 +62,22 @@ impl<'a> IndexedCluster<'a> {
                 one.spec.as_ref().and_then(|spec| spec.selector.as_ref()),
             )
         });
+        let services = SelectorIndex::new(&services.collect::<Vec<_>>());
+        let mut endpoints: Vec<_> = facts
+            .services
+            .iter()
+            .map(|one| Some((CountedService::of(one)?, 0)))
+            .collect();
+        for pod in pods
+            .iter()
+            .filter(|pod| pod.is_ready && !pod.is_terminal && pod.metadata.deletion_timestamp.is_none())
+        {
+            for position in services.candidates(&pod.metadata) {
+                if let Some(Some((service, ready))) = endpoints.get_mut(position) {
+                    *ready += usize::from(service.selects(pod.namespace(), pod.labels()));
+                }
+            }
+        }
         Self {
             facts,
             capacity: ClusterCapacity::new(facts, &pods),
@@ -70,7 +91,9 @@ impl<'a> IndexedCluster<'a> {
             exclusive_claims: claims(surge::is_exclusive),
             shared_claims: claims(is_shared),
             with_workers: facts.workloads_with_workers(),
-            services: SelectorIndex::new(&services.collect::<Vec<_>>()),
+            deleted_claims: claims(|claim| claim.metadata.deletion_timestamp.is_some()),
+            services,
+            endpoints,
             now,
         }
     }
@@ -81,6 +104,19 @@ impl<'a> IndexedCluster<'a> {
         let positions = self.services.candidates(&pod.metadata).into_iter();
         let mut services = positions.filter_map(|position| self.facts.services.get(position));
         services.find(|one| surge::is_backend(one, labels))
+    }
+
+    /// The Services that select the pod and whose outage counts, each with the number of its ready endpoints.
+    pub(super) fn counted_services(&self, pod: LabeledPod<'_>) -> Vec<(&CountedService, usize)> {
+        let positions = self
+            .services
+            .candidates_in(pod.namespace, Some(pod.labels))
+            .into_iter();
+        let found = positions.filter_map(|position| self.endpoints.get(position)?.as_ref());
+        found
+            .filter(|(service, _)| service.selects(pod.namespace, pod.labels))
+            .map(|(service, ready)| (service, *ready))
+            .collect()
     }
 
     /// Whether the pod seems to serve traffic, judging by the first Service that selects it.

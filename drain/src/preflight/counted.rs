@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::index::PodLabelIndex;
 use super::memo::LruMemo;
@@ -94,6 +95,26 @@ impl<'a> RunningPods<'a> {
         }
         counted.groups = Rc::new(self.split(&counted, constraints));
         self.large.insert(key, counted)
+    }
+
+    /// A superset of the pods that the selector matches, in one namespace or in all.
+    pub(super) fn selected_by(
+        &self,
+        selector: &LabelSelector,
+        namespace: Option<&str>,
+    ) -> Vec<&'a PodSummary> {
+        let positions = self.index.candidates(selector, namespace).into_iter();
+        positions
+            .filter_map(|pod| self.index.all.get(pod).copied())
+            .collect()
+    }
+
+    /// The pods of this pod's workload, including itself.
+    pub(super) fn replicas(&self, pod: &Pod) -> Vec<&'a PodSummary> {
+        let positions = self.index.replicas(pod).iter();
+        positions
+            .filter_map(|pod| self.index.all.get(*pod).copied())
+            .collect()
     }
 
     /// The counted pods on a node.

@@ -8,9 +8,10 @@ use k8s_openapi::api::core::v1::Pod;
 use super::accepted::{self, IGNORE_ANNOTATION};
 use super::assumptions::Assumption;
 use super::cluster::IndexedCluster;
+use super::lost_pods::LostPods;
 use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
-use super::replaced::NodeBoundPods;
 use super::report::Severity::Warns;
+use super::serving;
 use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradeScenario, WorkloadPrediction};
 use super::upgrader::FindingComparison;
 use super::walk::PlanWalk;
@@ -21,11 +22,6 @@ use crate::{budgets, names, pod_fields, pods};
 /// The namespace and name of a workload.
 type Key = (String, String);
 
-pub(super) fn key(pod: &Pod) -> Key {
-    let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
-    (pod_fields::namespace(pod).to_owned(), name)
-}
-
 /// What the drains have found so far.
 pub(super) struct EffectCollector<'a> {
     cluster: &'a IndexedCluster<'a>,
@@ -33,8 +29,6 @@ pub(super) struct EffectCollector<'a> {
     /// By workload, each effect with the nodes on which it occurs. Effects are boxed to save memory, since a `BTreeMap` allocates
     /// room for eleven keys at a time.
     all: BTreeMap<Key, BTreeMap<Box<UpgradeEffect>, BTreeSet<String>>>,
-    /// By workload, how many of its pods an EvictionHook allows to be unavailable at once.
-    group_limits: BTreeMap<Key, usize>,
     /// The workloads that some finding expects to stay up, but that have neither a Service nor a readiness probe to show that a
     /// started pod works.
     unprobed: BTreeSet<Key>,
@@ -47,34 +41,39 @@ impl<'a> EffectCollector<'a> {
             cluster,
             scenario,
             all: BTreeMap::new(),
-            group_limits: BTreeMap::new(),
             unprobed: BTreeSet::new(),
-            assumptions: cluster.webhooks.names().map(Assumption::Webhook).collect(),
+            assumptions: cluster
+                .webhooks
+                .names()
+                .map(Assumption::Webhook)
+                .chain([Assumption::Admitted])
+                .collect(),
         }
+    }
+
+    /// Prefers the workload's own name, of which a pod's owner may have only the beginning.
+    fn key(&self, pod: &Pod) -> Key {
+        let (namespace, name) = serving::key(pod);
+        let workload = self.cluster.facts.workloads.of(pod);
+        (namespace, workload.map_or(name, |one| one.name.clone()))
     }
 
     /// Records which workloads a drain evicts, so that they are listed even without a finding.
     pub(super) fn add_evicted(&mut self, walk: &PlanWalk<'_>) {
         for pod in walk.leaving.iter().filter(|pod| !pods::is_static(&pod.metadata)) {
-            self.all.entry(key(pod)).or_default();
+            self.all.entry(self.key(pod)).or_default();
         }
-        let limits = walk
-            .evictions
-            .iter()
-            .filter_map(|step| Some((key(step.pod), step.group_limit?.0)));
-        self.group_limits.extend(limits);
     }
 
-    /// Adds the findings for pods that can run only on their current nodes, if the upgrade replaces those nodes.
-    pub(super) fn add_replaced_nodes(&mut self, node_bound: &NodeBoundPods<'_>) {
+    /// Adds the findings for the pods that never run again.
+    pub(super) fn add_lost(&mut self, lost: &LostPods<'_>) {
         let bridge = self.scenario.bridge.as_ref();
-        for packed in &node_bound.pods {
-            let pod = &packed.unpack().pod;
+        for one in &lost.pods {
+            let pod = &one.packed.unpack().pod;
             let is_bridged = bridge.is_none_or(|bridge| bridge.protects(pod));
-            let group_limit = self.group_limits.get(&key(pod)).copied().filter(|_| is_bridged);
             self.add(FindingComparison {
-                without_drydock: node_bound.outcomes(self.cluster, pod, None),
-                with_drydock: node_bound.outcomes(self.cluster, pod, group_limit),
+                without_drydock: lost.outcomes(self.cluster, pod, one, false),
+                with_drydock: lost.outcomes(self.cluster, pod, one, is_bridged),
             });
         }
     }
@@ -103,7 +102,7 @@ impl<'a> EffectCollector<'a> {
     }
 
     fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>) {
-        let (pod, finding, key) = (judged.pod, judged.finding, key(judged.pod));
+        let (pod, finding, key) = (judged.pod, judged.finding, self.key(judged.pod));
         // Skip static pods, and the pods of DaemonSets that no drain has evicted so far. Keep the finding that such a pod's
         // `do-not-disrupt` annotation prevents Karpenter from replacing its node.
         let is_of_node = pods::is_static(&pod.metadata) || pods::is_daemon_set_pod(&pod.metadata);
@@ -120,7 +119,10 @@ impl<'a> EffectCollector<'a> {
             self.unprobed.insert(key.clone());
         }
         let mut budgets = self.cluster.budgets.of(pod);
-        budgets.retain(|_| finding.check.is_about_budgets());
+        budgets.retain(|_| {
+            finding.check.is_about_budgets()
+                || (finding.doubt.is_some() && judged.outcome == UpgradeOutcome::MayBlock)
+        });
         let is_accepted = || {
             let mut annotated = accepted::annotated(self.cluster.facts, pod).flatten();
             self.scenario
@@ -149,6 +151,7 @@ impl<'a> EffectCollector<'a> {
             command: finding.command,
             is_warning: judged.is_warning,
             is_of_drydock: is_drydock(pod),
+            doubt: finding.doubt,
         };
         let nodes = self
             .all

@@ -34,8 +34,22 @@ pub struct Webhook {
     pub(super) namespace_selector: Option<LabelSelector>,
 }
 
+/// Objects that can keep a replacement from starting, and that the user may not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UnreadKind {
+    /// The pods that are not drained, and that use the room on other nodes.
+    OtherPods,
+    /// `ResourceQuotas` or `LimitRanges`.
+    Quotas,
+    /// Namespaces, whose labels set the level of Pod Security.
+    Namespaces,
+    /// PVCs or their volumes.
+    Volumes,
+}
+
 /// The input of a prediction. A list may be empty or incomplete if the user may not read its objects.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct ClusterFacts {
     /// The plan and the options of the drain.
     pub spec: NodeMaintenanceSpec,
@@ -89,6 +103,12 @@ pub struct ClusterFacts {
     pub has_gate: bool,
     /// Why no Drydock controller is active, if it is known that none is.
     pub controller_down: Option<String>,
+    /// The kinds whose lists are empty or incomplete for lack of permission.
+    pub unread: BTreeSet<UnreadKind>,
+    /// The nodes that run a pod that cannot be decoded, so that their free room is unknown.
+    pub nodes_with_unknown_pods: BTreeSet<String>,
+    /// Whether the objects were saved over some minutes, as the files of a support bundle are.
+    pub is_saved_gradually: bool,
 }
 
 impl ClusterFacts {

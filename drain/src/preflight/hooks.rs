@@ -246,17 +246,17 @@ impl<'a> SimulatedHooks<'a> {
             .any(|one| self.groups.contains_key(&one.key()))
     }
 
-    /// The lowest limit on unavailable pods among this pod's hooks, and that hook's name. `None` if the drain has an escalation,
-    /// which ends every limit.
-    pub(super) fn limit(&self, pod: &Pod) -> Option<(usize, &'a str)> {
+    /// The limits on unavailable pods of this pod's hooks, each with the hook's name. Empty if the drain has an escalation, which
+    /// ends every limit.
+    pub(super) fn limits(&self, pod: &Pod) -> Vec<(usize, &'a str)> {
         if self.skip_after.is_some() || self.ignore_budgets_after.is_some() {
-            return None;
+            return Vec::new();
         }
         let limits = self.of(pod).into_iter().filter_map(|indexed| {
             let limit = self.groups.get(&indexed.key())?.limit(&indexed.selection, pod)?;
             Some((limit, hooks::name(indexed.hook)))
         });
-        limits.min()
+        limits.collect()
     }
 
     /// Whether a hook may block the eviction indefinitely, because the pod is broken (see `broken_pod`), or because a CEL

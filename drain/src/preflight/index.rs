@@ -56,8 +56,14 @@ impl<'a> SelectorIndex<'a> {
     /// The positions, in the list given to [`Self::new`], of the objects that may select the pod, in ascending order.
     #[must_use]
     pub fn candidates(&self, pod: &ObjectMeta) -> Vec<usize> {
-        let labels = pairs(pod.labels.as_ref()).map(Some).chain([None]);
-        let found = labels.filter_map(|label| self.0.get(&(namespace(pod), label)));
+        self.candidates_in(namespace(pod), pod.labels.as_ref())
+    }
+
+    /// Like [`Self::candidates`], for a pod with this namespace and these labels.
+    #[must_use]
+    pub fn candidates_in(&self, namespace: &str, labels: Option<&Labels>) -> Vec<usize> {
+        let labels = pairs(labels).map(Some).chain([None]);
+        let found = labels.filter_map(|label| self.0.get(&(namespace, label)));
         let mut positions: Vec<usize> = found.flatten().copied().collect();
         positions.sort_unstable();
         positions

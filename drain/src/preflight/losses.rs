@@ -116,6 +116,10 @@ fn lost_work(pod: &Pod, awaited: HookWaitLimit, work: WorkOutcome, now: Timestam
     })
 }
 
+/// Advice for a pod without an owner that does not seem to end by itself.
+const AWAIT_OWNER: &str = "If the pod is deleted once it is idle, as a notebook server is, an EvictionHook with spec.wait waits for that. \
+    Otherwise run it under a controller.";
+
 fn unmanaged(pod: &Pod) -> Finding {
     match operators::of_pod(&pod.metadata) {
         Some(owner) => {
@@ -183,7 +187,13 @@ pub(super) fn check(
         findings.push(Warns.finding(Check::BusyPod, NOT_WAITING));
     }
     if pods::workload(&pod.metadata).is_none() {
-        findings.push(unmanaged(pod));
+        let remedy = if work == WorkOutcome::Killed && !seems_endless(pod, now) {
+            Some(remedy(pod, now))
+        } else {
+            (is_interrupted && !subject.is_prepared && operators::of_pod(&pod.metadata).is_none())
+                .then_some(AWAIT_OWNER)
+        };
+        findings.push(unmanaged(pod).with_remedy(remedy));
     } else if subject.is_task && !waits {
         findings.extend(lost_work(pod, awaited, work, now));
     }

@@ -16,14 +16,19 @@ pub mod check;
 mod cluster;
 mod counted;
 mod disruptions;
+mod doubt;
+mod doubts;
 mod effects;
+mod endpoints;
 mod facts;
 mod groups;
 mod hooks;
 mod index;
 mod late_surges;
 mod losses;
+mod lost_pods;
 mod memo;
+mod neighbors;
 mod node_equivalence;
 mod node_groups;
 mod nodes;
@@ -31,10 +36,10 @@ mod opt_in;
 mod outcome;
 mod parsed_pod;
 mod pinned;
+mod pod_security;
 mod pod_summary;
 mod pools;
 mod protected;
-mod replaced;
 mod report;
 mod requests;
 mod resized;
@@ -58,7 +63,8 @@ use jiff::Timestamp;
 pub use self::activity::{InterceptorActivity, interceptor_activity};
 pub use self::blocked::blocked_nodes;
 use self::cluster::IndexedCluster;
-pub use self::facts::{ClusterFacts, Webhook};
+pub use self::doubt::Doubt;
+pub use self::facts::{ClusterFacts, UnreadKind, Webhook};
 pub use self::index::SelectorIndex;
 pub(crate) use self::index::by_namespace;
 pub use self::parsed_pod::ParsedPod;
@@ -72,7 +78,7 @@ use crate::plan::DrainRules;
 use crate::pod_fields;
 
 /// What a prediction cannot know, or does not simulate in full. Shown to the user.
-pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and autoscalers do; pod affinity; which of several nodes \
+pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and autoscalers do; which of several nodes \
     the scheduler picks; whether replacements become ready; how long volumes take to detach";
 
 /// Counts of a node's pods, without those that have finished.
@@ -107,6 +113,7 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
         is_plain: false,
         order: SchedulingOrder::InTurn,
         template_sized: None,
+        doubts_come_true: false,
     };
     let mut report = FindingCollector::default();
     let mut nodes: BTreeMap<String, DrainPodCounts> = BTreeMap::new();
@@ -137,6 +144,14 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
     let mut findings = walk.findings;
     if template_sized.is_some() {
         findings = resized::merge_findings(findings, walk::walk(&cluster, &other_size).findings);
+    }
+    let failing = SimulatedDrain {
+        doubts_come_true: true,
+        ..drain.clone()
+    };
+    if !walk.doubts.is_empty() {
+        let failing = walk::walk(&cluster, &failing);
+        failing.doubts.add_findings(&mut findings, failing.findings);
     }
     for (pod, finding) in findings {
         report.add(pod, finding);

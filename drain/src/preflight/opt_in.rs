@@ -60,10 +60,19 @@ fn has(workload: &WorkloadPrediction, check: Check) -> bool {
     workload.findings.iter().any(|one| one.check == check)
 }
 
+/// Whether the workload is harmed with Drydock, or may be, even if every replacement starts about which there is a doubt.
+fn is_harmed(workload: &WorkloadPrediction) -> bool {
+    let mut counted = workload
+        .findings
+        .iter()
+        .filter(|one| one.with == DrainerKind::Drydock && !one.is_accepted);
+    counted.any(|one| one.outcome != UpgradeOutcome::Unharmed && one.doubt.is_none())
+}
+
 /// The command for a workload that is harmed and has not opted in. One with an invalid or misplaced annotation gets none, since
 /// its owner may have meant to opt out.
 fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String> {
-    if workload.drydock == UpgradeOutcome::Unharmed || has(workload, Check::InvalidAnnotation) {
+    if !is_harmed(workload) || has(workload, Check::InvalidAnnotation) {
         return None;
     }
     let summary = facts.workloads.get(&workload.namespace, &workload.name)?;
@@ -80,13 +89,12 @@ fn is_unchanged(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool
 
 /// Whether a surge keeps the workload unharmed, and puts no second writer on a volume that only its pods show.
 fn is_helped(workload: &WorkloadPrediction) -> bool {
-    workload.drydock == UpgradeOutcome::Unharmed
-        && has(workload, Check::Surged)
-        && !has(workload, Check::SharedVolume)
+    !is_harmed(workload) && has(workload, Check::Surged) && !has(workload, Check::SharedVolume)
 }
 
 /// Copies the outcomes from `after`, with the warnings and the assumptions on which they depend.
 fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut commands: Commands) {
+    present.doubts.extend(after.doubts);
     let mut promised: BTreeMap<_, _> = after.workloads.into_iter().map(|one| (key(&one), one)).collect();
     for workload in &mut present.workloads {
         let Some(promised) = promised.remove(&key(workload)) else {

@@ -12,6 +12,7 @@ use super::availability::SimulatedEviction;
 use super::budget_advice::operator_that_may_relax;
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
+use super::endpoints;
 use super::losses::WorkOutcome;
 use super::pod_summary::PackedPod;
 use super::pools::HOSTNAME;
@@ -141,9 +142,6 @@ impl<'a> OutcomePredictor<'a> {
             {
                 (finding, outcome) = (risk, UpgradeOutcome::MayGoDown);
             }
-            if finding.check == Check::Surged && self.cluster.capacity.nodes.is_empty() {
-                finding.message += " This assumes that another node has room.";
-            }
             let probe = (finding.check == Check::Surged)
                 .then(|| self.missing_probe(pod))
                 .flatten();
@@ -183,7 +181,13 @@ impl<'a> OutcomePredictor<'a> {
             }
             // The outage is not certain, because a hook decides how many pods of its group are evicted at once.
             Check::AllReplicas if step.is_some_and(|step| step.has_group) => UpgradeOutcome::MayGoDown,
-            Check::Unprotected | Check::EvictionWebhook => UpgradeOutcome::MayGoDown,
+            Check::LastEndpoint if step.is_some_and(|step| !endpoints::is_certain(self.cluster, step)) => {
+                UpgradeOutcome::MayGoDown
+            }
+            Check::Unprotected
+            | Check::EvictionWebhook
+            | Check::ReplacementUnknown
+            | Check::SchedulingGate => UpgradeOutcome::MayGoDown,
             // An outage is possible despite the surge: the replacement starts without the `hostPath` data, and may be useless.
             Check::HostPathData
                 if is_only_replica() && step.is_some_and(|step| step.surge_outcome.is_surged()) =>
@@ -193,7 +197,7 @@ impl<'a> OutcomePredictor<'a> {
             Check::Job | Check::RunningWork | Check::Unmanaged if work == WorkOutcome::Killed => {
                 UpgradeOutcome::Down
             }
-            Check::SingleReplica | Check::AllReplicas => UpgradeOutcome::Down,
+            Check::SingleReplica | Check::AllReplicas | Check::LastEndpoint => UpgradeOutcome::Down,
             Check::Unmanaged if work == WorkOutcome::None && pod_fields::is_ready(pod) && !is_member() => {
                 UpgradeOutcome::Down
             }
@@ -318,7 +322,7 @@ impl<'a> OutcomePredictor<'a> {
             taken.contains(&zone)
         };
         self.nodes_at_once.is_some_and(|nodes| ready <= nodes)
-            && step.group_limit.is_none_or(|(limit, _)| ready <= limit)
+            && step.group_limit().is_none_or(|(limit, _)| ready <= limit)
             && !has_own_zone()
     }
 

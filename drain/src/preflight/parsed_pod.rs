@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::pod_security::{calls_other_host, is_unrestricted};
 use crate::names::{MAX_NAME_BYTES, truncated};
 use crate::{resize, trim};
 
@@ -53,6 +54,10 @@ impl ParsedPod {
         trim_metadata(&mut pod.metadata);
         pod.spec.iter_mut().for_each(trim_spec);
         if let Some(status) = &mut pod.status {
+            // kube-apiserver gives every new pod this phase, but a program may have erased it from the status since.
+            if pod.metadata.resource_version.is_some() {
+                status.phase.get_or_insert_with(|| "Pending".to_owned());
+            }
             status.conditions.iter_mut().for_each(Vec::shrink_to_fit);
             let lists = [
                 &mut status.container_statuses,
@@ -128,17 +133,20 @@ fn trim_spec(spec: &mut PodSpec) {
             volume.persistent_volume_claim.is_some()
                 || volume.ephemeral.is_some()
                 || volume.empty_dir.is_some()
-                || volume.host_path.is_some()
+                || !is_unrestricted(volume)
         });
         volumes.shrink_to_fit();
     }
     let volumes: HashSet<_> = spec.volumes.iter().flatten().map(|volume| &volume.name).collect();
     let trim = |containers: &mut Vec<Container>| {
         for container in containers.iter_mut() {
-            (container.env, container.env_from, container.liveness_probe) = (None, None, None);
+            (container.env, container.env_from) = (None, None);
+            if !calls_other_host(container) {
+                container.liveness_probe = None;
+            }
             container.ports.iter_mut().for_each(Vec::shrink_to_fit);
             if let Some(mounts) = &mut container.volume_mounts {
-                mounts.retain(|mount| volumes.contains(&mount.name));
+                mounts.retain(|mount| volumes.contains(&mount.name) || mount.bind_mount_options.is_some());
                 mounts.shrink_to_fit();
             }
         }

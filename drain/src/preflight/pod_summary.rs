@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use drydock_machinery::placement::claims;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::parsed_pod::ParsedPod;
@@ -36,6 +36,8 @@ pub struct PodSummary {
     pub(super) created: Timestamp,
     pub(super) priority: i32,
     pub(super) requests: Arc<Amounts>,
+    /// The terms of its required anti-affinity. Consecutive pods with equal terms share one allocation.
+    pub(super) anti_affinity: Option<Arc<[PodAffinityTerm]>>,
     pub(super) health: EvictionHealth,
     pub(super) is_ready: bool,
     pub(super) is_pending: bool,
@@ -66,6 +68,13 @@ impl PodSummary {
     pub(super) fn is_stuck(&self, now: Timestamp) -> bool {
         now > self.stuck_after
     }
+}
+
+pub(super) fn anti_affinity_terms(pod: &Pod) -> Option<&[PodAffinityTerm]> {
+    let rules = pod.spec.as_ref()?.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+    rules
+        .required_during_scheduling_ignored_during_execution
+        .as_deref()
 }
 
 pub(super) fn can_finish(pod: &Pod) -> bool {
@@ -106,6 +115,7 @@ impl PackedPod {
 pub struct PodPacker {
     texts: TextPacker,
     last: Arc<ObjectMeta>,
+    last_anti_affinity: Option<Arc<[PodAffinityTerm]>>,
     requests: HashSet<Arc<Amounts>>,
 }
 
@@ -138,6 +148,9 @@ impl PodPacker {
         if *self.last != metadata {
             self.last = Arc::new(metadata);
         }
+        if self.last_anti_affinity.as_deref() != anti_affinity_terms(pod) {
+            self.last_anti_affinity = anti_affinity_terms(pod).map(Arc::from);
+        }
         let requests = requests(pod);
         let requests = self
             .requests
@@ -162,6 +175,7 @@ impl PodPacker {
                 .unwrap_or_default(),
             priority: priority(pod),
             requests,
+            anti_affinity: self.last_anti_affinity.clone(),
             health: EvictionHealth::of(pod),
             is_ready: pod_fields::is_ready(pod),
             is_pending: pod_fields::phase(pod) == "Pending",

@@ -6,6 +6,7 @@ use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
+use super::doubt::Doubt;
 use crate::checks::Check;
 use crate::pod_fields;
 
@@ -47,6 +48,9 @@ pub struct Finding {
     /// Advice on how to remove the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<&'static str>,
+    /// Set if the finding holds only if a replacement cannot start, and that is unknown.
+    #[serde(skip)]
+    pub doubt: Option<Doubt>,
 }
 
 impl Severity {
@@ -62,6 +66,7 @@ impl Severity {
             command: None,
             cause: String::new(),
             remedy: None,
+            doubt: None,
         }
     }
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::cluster::IndexedCluster;
-use super::effects::key;
 use super::outcome::{FindingOutcome, UpgradeOutcome};
 use super::parsed_pod::ParsedPod;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
 use super::scope::TemplateSized;
+use super::serving::key;
 use crate::checks::Check;
 use crate::pod_fields;
 use crate::resize::is_resized;

@@ -13,8 +13,13 @@ use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::capacity::{ClusterCapacity, SchedulableNode};
+use super::cluster::IndexedCluster;
 use super::counted::CountedPods;
+use super::doubt::Doubt;
+use super::doubts::{self, Doubts};
+use super::neighbors::{Neighbors, Whereabouts};
 use super::node_equivalence::{is_schedulable, name, volume_selectors};
+use super::pod_summary::PodSummary;
 use super::pools::{NEW_NODE, next_of_pool, spare};
 use super::resources::{Amounts, priority, requests};
 use super::scope::{ContendedResources, SchedulingOrder, SimulatedDrain};
@@ -34,12 +39,18 @@ pub(super) enum Unschedulable {
     Constraints,
     #[error("the volume of claim {0} cannot be used on another schedulable node")]
     Volume(String),
+    #[error("pod affinity rules out the other nodes")]
+    Affinity,
+    #[error("the anti-affinity of other pods rules out the other nodes")]
+    Repelled,
     #[error("pod anti-affinity rules out the other nodes")]
     AntiAffinity,
     #[error("a topology spread constraint rules out the other nodes")]
     Spread,
     #[error("the other nodes lack free {0}")]
     Resource(String),
+    #[error("{0}")]
+    Doubted(Doubt),
 }
 
 impl Unschedulable {
@@ -58,7 +69,7 @@ pub(super) enum Destination<'a> {
     Node(&'a str),
     /// On a node that Karpenter adds.
     NewNode,
-    /// The nodes cannot be listed, so capacity is assumed.
+    /// The nodes cannot be listed.
     Unknown,
     /// The pod names a non-default scheduler, which is not simulated: its rules are unknown, and it may add nodes of its own.
     OtherScheduler,
@@ -183,6 +194,7 @@ struct NodeView {
 
 /// The scheduling state of one simulated drain: its changes on top of the shared [`ClusterCapacity`].
 pub(super) struct ReplacementScheduler<'a> {
+    cluster: &'a IndexedCluster<'a>,
     capacity: &'a ClusterCapacity<'a>,
     drain: &'a SimulatedDrain<'a>,
     spares: Vec<SchedulableNode<'a>>,
@@ -195,10 +207,12 @@ pub(super) struct ReplacementScheduler<'a> {
     /// By an evicted pod's namespace and name, the node of its replacement; `None` if no replacement runs.
     moved: BTreeMap<(&'a str, &'a str), Option<&'a Node>>,
     pub(super) contended: RefCell<ContendedResources>,
+    pub(super) doubts: RefCell<Doubts>,
 }
 
 impl<'a> ReplacementScheduler<'a> {
-    pub(super) fn new(capacity: &'a ClusterCapacity<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
+    pub(super) fn new(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
+        let capacity = &cluster.capacity;
         let mut spares: Vec<_> = drain.spares.iter().map(SchedulableNode::new).collect();
         for spare in &mut spares {
             for pod in drain.pods.iter().map(|found| &found.pod) {
@@ -208,6 +222,7 @@ impl<'a> ReplacementScheduler<'a> {
             }
         }
         Self {
+            cluster,
             capacity,
             drain,
             spares,
@@ -226,6 +241,7 @@ impl<'a> ReplacementScheduler<'a> {
             added: BTreeMap::new(),
             moved: BTreeMap::new(),
             contended: RefCell::default(),
+            doubts: RefCell::default(),
         }
     }
 
@@ -244,13 +260,16 @@ impl<'a> ReplacementScheduler<'a> {
 
     /// Why the pod's scheduling constraints favor evicting the pod before its replacement is created, if they do.
     pub(super) fn obstacle(&self, pod: &Pod) -> Option<SchedulingObstacle> {
-        let (host, view) = (self.capacity.node_of(pod)?, self.view(pod));
+        let (host, view) = (self.capacity.node_of(pod)?, self.view(pod, &Neighbors::default()));
         Topology::new(&view.constraints, &pod.metadata, &self.layout(pod, &view, true)?).obstacle(host)
     }
 
-    fn view(&self, pod: &Pod) -> NodeView {
+    fn view(&self, pod: &Pod, neighbors: &Neighbors<'_>) -> NodeView {
         let (capacity, constraints) = (self.capacity, constraints(pod));
-        let criteria = criteria(capacity, pod, &constraints);
+        let mut criteria = criteria(capacity, pod, &constraints);
+        for key in neighbors.topology_keys() {
+            criteria.add_topology_key(key);
+        }
         let counted = capacity
             .pods
             .counted_for(pod, &constraints, &criteria, &capacity.equivalence);
@@ -261,8 +280,12 @@ impl<'a> ReplacementScheduler<'a> {
             .chain(&self.filled)
             .chain(&named)
             .chain(&counted.special);
+        let hosts = neighbors
+            .hosts
+            .iter()
+            .filter_map(|node| capacity.equivalence.position(name(node)));
         NodeView {
-            special: special.copied().collect(),
+            special: special.copied().chain(hosts).collect(),
             constraints,
             counted,
             named,
@@ -339,33 +362,125 @@ impl<'a> ReplacementScheduler<'a> {
             return;
         };
         self.filled.extend(self.capacity.equivalence.position(name(node)));
-        self.added
-            .entry(name(node))
-            .or_default()
-            .push((pod, requests(self.drain.replacement_size(pod))));
+        let needed = self.needed(pod);
+        self.added.entry(name(node)).or_default().push((pod, needed));
         self.moved
             .insert((pod_fields::namespace(pod), pod_fields::name(pod)), Some(node));
     }
 
-    /// Finds a place for the pod's replacement. If `is_surge` is set, the old pod still runs.
+    fn needed(&self, pod: &Pod) -> Amounts {
+        requests(
+            &self
+                .cluster
+                .limits
+                .with_defaults(self.drain.replacement_size(pod)),
+        )
+    }
+
+    /// `next` is the node that Karpenter would add.
+    fn neighbors<'n>(&'n self, pod: &'n Pod, is_surge: bool, next: Option<&'n Node>) -> Neighbors<'n> {
+        let capacity = self.capacity;
+        let locate = |other: &PodSummary| {
+            let (own, is_drained) = (
+                capacity.node(&other.node),
+                self.drain.nodes.contains(&*other.node),
+            );
+            let (nodes, is_moving) = if other.key() == (pod_fields::namespace(pod), pod_fields::name(pod)) {
+                (Vec::from_iter(own.filter(|_| is_surge)), false)
+            } else if is_drained && pods::is_daemon_set_pod(&other.metadata) {
+                (
+                    own.into_iter().chain(self.drain.spares).chain(next).collect(),
+                    false,
+                )
+            } else {
+                let moved: &BTreeMap<(&str, &str), Option<&'a Node>> = &self.moved;
+                let node = moved.get(&other.key()).copied().unwrap_or(own);
+                (
+                    Vec::from_iter(node),
+                    is_drained && node.is_some() && !pods::is_static(&other.metadata),
+                )
+            };
+            Whereabouts { nodes, is_moving }
+        };
+        Neighbors::of(
+            pod,
+            &capacity.pods,
+            &capacity.repelling,
+            capacity.namespaces,
+            locate,
+        )
+    }
+
+    /// Whether the pod's replacement could run on the pod's own node, once that is back in service. A running pod proves nothing:
+    /// the scheduler ignores the labels, taints and neighbors that its node has gained or lost since.
+    pub(super) fn can_return(&self, pod: &Pod) -> bool {
+        let Some(node) = self.capacity.node_of(pod) else {
+            return true;
+        };
+        let returned = Node {
+            metadata: node.metadata.clone(),
+            ..spare(node, 1)
+        };
+        let fit = Placement::new(&[], &[], &[], &self.capacity.volumes).fits(&replacement(pod), &returned);
+        let mut neighbors = self.neighbors(pod, false, None);
+        neighbors.follow_moving_target();
+        !matches!(fit, Err(Pinned::NoNode | Pinned::Volume(_)))
+            && neighbors.attract_to(node)
+            && !neighbors.repel_from(node)
+    }
+
+    /// Finds a place for the pod's replacement, and records any doubt that it starts there. If `is_surge` is set, the old pod
+    /// still runs.
     pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<Destination<'a>, Unschedulable> {
+        let next = self.capacity.node_of(pod).and_then(next_of_pool);
+        let mut neighbors = self.neighbors(pod, is_surge, next.as_ref());
+        let (destination, doubt) = match self.place(pod, is_surge, &neighbors, next.as_ref()) {
+            Err(_) if neighbors.follow_moving_target() => (
+                self.place(pod, is_surge, &neighbors, next.as_ref())?,
+                Some(Doubt::MovingNeighbor),
+            ),
+            placed => (placed?, None),
+        };
+        let of_destination = || match destination {
+            Destination::Node(name) => doubts::on_node(self.cluster, pod, self.capacity.node(name)),
+            Destination::NewNode => Some(Doubt::NodePool),
+            Destination::Unknown => Some(Doubt::Room),
+            Destination::OtherScheduler => Some(Doubt::OtherScheduler),
+        };
+        if let Some(doubt) = doubt
+            .or_else(of_destination)
+            .or_else(|| doubts::on_any_node(self.cluster, pod))
+        {
+            self.doubts.borrow_mut().add(pod, doubt);
+            if self.drain.doubts_come_true {
+                return Err(Unschedulable::Doubted(doubt));
+            }
+        }
+        Ok(destination)
+    }
+
+    fn place(
+        &self,
+        pod: &Pod,
+        is_surge: bool,
+        neighbors: &Neighbors<'_>,
+        next: Option<&Node>,
+    ) -> Result<Destination<'a>, Unschedulable> {
         let capacity = self.capacity;
         if other_scheduler(pod).is_some() && !is_tied_to_node(capacity, pod) {
             return Ok(Destination::OtherScheduler);
         }
         if capacity.nodes.is_empty() {
-            // The nodes are unknown, so assume that the replacement fits. But a pod that selects a single node has no other node
-            // to go to.
-            let is_pinned = pod.spec.as_ref().is_some_and(selects_one_node);
-            return if is_pinned {
+            // Even without the nodes, it is known that a pod that selects a single node has no other node to go to.
+            return if pod.spec.as_ref().is_some_and(selects_one_node) {
                 Err(Unschedulable::Constraints)
             } else {
                 Ok(Destination::Unknown)
             };
         }
-        let (replacement, needed) = (replacement(pod), requests(self.drain.replacement_size(pod)));
+        let (replacement, needed) = (replacement(pod), self.needed(pod));
         let placement = Placement::new(&[], &[], &[], &capacity.volumes);
-        let (mut view, lowest) = (self.view(pod), lowest_unpreemptable_priority(pod));
+        let (mut view, lowest) = (self.view(pod, neighbors), lowest_unpreemptable_priority(pod));
         let lacks = |node| capacity.schedulable_at(node)?.lacks(&needed, lowest, &[]);
         let tried = view
             .counted
@@ -380,8 +495,6 @@ impl<'a> ReplacementScheduler<'a> {
             .filter(|_| view.constraints.has_spread())
             .map(|layout| Topology::new(&view.constraints, &pod.metadata, layout))
             .unwrap_or_default();
-        let next = capacity.node_of(pod).and_then(next_of_pool);
-        let next = next.as_ref().map(SchedulableNode::new);
         let existing = view.special.difference(&self.drained).filter_map(|node| {
             let (open, group) = (
                 capacity.schedulable_at(*node)?,
@@ -389,10 +502,12 @@ impl<'a> ReplacementScheduler<'a> {
             );
             Some((open.name, open, group.filter(|_| !view.named.contains(node))))
         });
-        let open = existing.chain(self.spares.iter().map(|spare| (spare.name, spare, None)));
+        let spares = self.spares.iter().map(|spare| (spare.name, spare, None));
+        let is_preferred = |_: &_| doubts::prefers_spare(self.cluster, pod);
+        let open = spares.clone().filter(is_preferred).chain(existing).chain(spares);
         let (mut closest, mut contended) = (Unschedulable::NoNode, ContendedResources::new());
-        // Caches, for each group of nodes, whether its labels and taints suit the pod and its volumes.
-        let mut suits = BTreeMap::new();
+        // `suits` caches, for each group of nodes, whether its labels and taints suit the pod and its volumes.
+        let (mut suits, next) = (BTreeMap::new(), next.map(SchedulableNode::new));
         for (name, open, group) in open.chain(next.iter().map(|next| (NEW_NODE, next, None))) {
             let mut check = || {
                 let cause = match placement.fits(&replacement, open.node) {
@@ -410,7 +525,11 @@ impl<'a> ReplacementScheduler<'a> {
             if !is_suitable {
                 continue;
             }
-            let cause = if taken.contains(open.node) {
+            let cause = if !neighbors.attract_to(open.node) {
+                Unschedulable::Affinity
+            } else if neighbors.repel_from(open.node) {
+                Unschedulable::Repelled
+            } else if taken.contains(open.node) {
                 Unschedulable::AntiAffinity
             } else if !topology.spread_allows(open.node) {
                 Unschedulable::Spread

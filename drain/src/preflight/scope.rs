@@ -39,6 +39,8 @@ pub(super) struct SimulatedDrain<'a> {
     pub(super) order: SchedulingOrder<'a>,
     /// If set, the replacements of these pods have the size of their templates.
     pub(super) template_sized: Option<&'a TemplateSized>,
+    /// Whether no replacement starts about which there is a [doubt](super::doubts).
+    pub(super) doubts_come_true: bool,
 }
 
 impl SimulatedDrain<'_> {

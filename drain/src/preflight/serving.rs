@@ -28,3 +28,9 @@ fn workload(pod: &ObjectMeta) -> Option<(&str, String)> {
 
 /// The number of serving pods, by the namespace and name of their workload.
 pub(super) type ReadyCounts<'a> = BTreeMap<(&'a str, String), usize>;
+
+/// The namespace and name of the pod's workload, or of the pod itself if it has none.
+pub(super) fn key(pod: &Pod) -> (String, String) {
+    let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
+    (pod_fields::namespace(pod).to_owned(), name)
+}

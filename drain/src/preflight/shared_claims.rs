@@ -106,7 +106,7 @@ fn limits(one: &SimulatedEviction<'_>) -> impl Iterator<Item = (Check, String, u
         (Check::BudgetUsedUp, name, allowed(budget))
     });
     let hook = one
-        .group_limit
+        .group_limit()
         .map(|(limit, hook)| (Check::HookGroupExhausted, format!("EvictionHook {hook}"), limit));
     budget.into_iter().chain(hook)
 }

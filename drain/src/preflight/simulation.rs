@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::admission::QuotaAdmission;
-use super::availability::{SimulatedEviction, with_surge_advice};
+use super::availability::{LastingLoss, SimulatedEviction, with_surge_advice};
 use super::cluster::IndexedCluster;
 use super::disruptions::SimulatedDisruptions;
 use super::hooks::SimulatedHooks;
@@ -23,7 +24,7 @@ use super::serving::serving_workload;
 use super::surge_outcome::{
     SimulatedReplicas, SurgeContext, SurgeOutcome, ignored_raise, invalid_annotations,
 };
-use super::{budget_advice, losses, pinned, pools, termination};
+use super::{budget_advice, doubts, losses, pinned, pools, termination};
 use crate::checks::Check;
 use crate::interceptors::DeclaredInterceptors;
 use crate::leaves_last::TIED;
@@ -65,7 +66,7 @@ impl<'a> Simulation<'a> {
         Self {
             cluster,
             drain,
-            scheduler: ReplacementScheduler::new(&cluster.capacity, drain),
+            scheduler: ReplacementScheduler::new(cluster, drain),
             admission: QuotaAdmission::new(&cluster.limits, drain),
             replicas: BTreeMap::new(),
             disruptions: SimulatedDisruptions::new(&cluster.budgets),
@@ -81,14 +82,13 @@ impl<'a> Simulation<'a> {
     ) -> (EvictionResult, Vec<Finding>) {
         let (cluster, drain, pod) = (self.cluster, self.drain, &found.pod);
         let (facts, node) = (cluster.facts, cluster.capacity.node_of(pod));
-        let mut findings = Vec::from_iter(termination::check(drain, pod, node, cluster.now));
-        let unless_blocked = |findings: &[Finding], end| {
-            if findings.iter().any(|one| one.severity == Blocks) {
-                EvictionResult::Blocked
-            } else {
-                end
-            }
-        };
+        let mut findings = Vec::from_iter(termination::check(
+            drain,
+            pod,
+            node,
+            cluster.now,
+            facts.is_saved_gradually,
+        ));
         let is_doomed = facts
             .namespace(pod)
             .is_some_and(|one| one.metadata.deletion_timestamp.is_some());
@@ -122,6 +122,7 @@ impl<'a> Simulation<'a> {
         let by_hooks = self.hooks.check(found, has_budget, surge_outcome.is_surged());
         let is_evicted = unless_blocked(&by_hooks, end) == EvictionResult::Gone;
         findings.extend(by_hooks);
+        let lasting_loss = self.lasting_loss(pod);
         let replacement = self.replace(pod, is_evicted, surge_outcome.is_surged());
         // In a drain with Drydock, Drydock's own pods get neither this block's findings nor an entry in `evictions`. The advice
         // in those findings is meant for applications, and Drydock's pods get a separate finding.
@@ -132,26 +133,20 @@ impl<'a> Simulation<'a> {
             if !drain.is_plain && !surge_outcome.is_surged() {
                 findings.extend(ignored_raise(facts, pod, declared));
             }
-            let is_ignored = drain
-                .escalation()
-                .ignore_budgets_after_seconds
-                .is_some_and(|after| after == 0 || by_budget.is_some());
-            let budget = self.disruptions.of(pod).pop().filter(|_| !is_ignored);
+            let (budget, is_up_to_operator) = self.limiting_budget(pod, by_budget.is_some());
             let follows_mode = matches!(
                 surge_outcome,
                 SurgeOutcome::Surged(_) | SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_))
             );
-            let is_up_to_operator = by_budget.is_some()
-                && budget.is_some_and(|budget| {
-                    budget_advice::operator_that_may_relax(cluster, pod, budget).is_some()
-                });
             self.evictions.push(SimulatedEviction {
                 pod,
                 surge_outcome,
                 budget,
                 is_blocked_by_budget: end == EvictionResult::BlockedByBudget,
                 has_group: self.hooks.has_group(pod),
-                group_limit: self.hooks.limit(pod),
+                group_limits: self.hooks.limits(pod),
+                is_prepared: self.hooks.prepares(found),
+                lasting_loss,
                 may_stay_for_hook: self.hooks.may_stay_for_hook(found),
                 work,
                 is_up_to_operator,
@@ -163,9 +158,44 @@ impl<'a> Simulation<'a> {
         (end, findings)
     }
 
+    /// The PDB that limits the pod's eviction, unless the drain ignores it. Also whether it rejects the eviction until an operator
+    /// relaxes it.
+    fn limiting_budget(&self, pod: &Pod, is_rejected: bool) -> (Option<&'a PodDisruptionBudget>, bool) {
+        let ignored_after = self.drain.escalation().ignore_budgets_after_seconds;
+        let is_ignored = ignored_after.is_some_and(|after| after == 0 || is_rejected);
+        let budget = self.disruptions.of(pod).pop().filter(|_| !is_ignored);
+        let has_operator =
+            |budget| budget_advice::operator_that_may_relax(self.cluster, pod, budget).is_some();
+        (budget, is_rejected && budget.is_some_and(has_operator))
+    }
+
+    /// Why the pod may get no replacement even after its node has returned.
+    fn lasting_loss(&self, pod: &Pod) -> Option<LastingLoss> {
+        if let Some(why) = self.cluster.limits.refusal(self.drain.replacement_size(pod)) {
+            return Some(LastingLoss::Refused(why));
+        }
+        let unschedulable = || {
+            let cause =
+                (!self.scheduler.can_return(pod)).then(|| self.scheduler.find(pod, false).err())??;
+            Some(format!(
+                "the pod no longer suits its own node, and {}",
+                cause.cause()
+            ))
+        };
+        let likely = self.admission.rejection(pod, false).or_else(unschedulable);
+        likely
+            .map(LastingLoss::Likely)
+            .or_else(|| doubts::on_any_node(self.cluster, pod).map(LastingLoss::Doubted))
+    }
+
     fn surge_outcome(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         let surge_outcome = self.surge_context(found).surge_outcome(found, declared);
-        if surge_outcome.is_surged() && pinned::is_tied(self.cluster, self.drain, &found.pod) {
+        let is_tried = surge_outcome.is_surged()
+            || matches!(
+                surge_outcome,
+                SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..)
+            );
+        if is_tried && pinned::is_tied(self.cluster, self.drain, &found.pod) {
             return SurgeOutcome::None(TIED.to_owned());
         }
         surge_outcome
@@ -314,7 +344,7 @@ impl<'a> Simulation<'a> {
             return Some(
                 Warns
                     .finding(Check::NoRoom, message)
-                    .because("a quota or LimitRange rejects the replacement pod"),
+                    .because("a quota, a LimitRange or Pod Security rejects the replacement pod"),
             );
         }
         let (capacity, comes_back) = (
@@ -337,11 +367,11 @@ impl<'a> Simulation<'a> {
             (None, Ok(Destination::OtherScheduler)) => {
                 let scheduler = names::sanitized(other_scheduler(pod)?);
                 let message = format!(
-                    "The scheduler {scheduler} is not simulated: a replacement for {workload} is assumed to find room."
+                    "The scheduler {scheduler} is not simulated: it is unknown whether a replacement for {workload} finds room."
                 );
                 Notes
                     .finding(Check::OtherScheduler, message)
-                    .because("another scheduler places the replacement pod, and is assumed to find room")
+                    .because("another scheduler places the replacement pod")
             }
             (None, Ok(Destination::Node(_) | Destination::Unknown)) => return None,
             (Some(why), capacity) => cordon_bypass_finding(pod, &workload, why, capacity.is_ok()),
@@ -380,6 +410,14 @@ impl<'a> Simulation<'a> {
             },
             node: cluster.capacity.node_of(&found.pod),
         }
+    }
+}
+
+fn unless_blocked(findings: &[Finding], end: EvictionResult) -> EvictionResult {
+    if findings.iter().any(|one| one.severity == Blocks) {
+        EvictionResult::Blocked
+    } else {
+        end
     }
 }
 

@@ -1,7 +1,7 @@
 //! Findings about what keeps an evicted pod in `Terminating`: a node that is not ready, finalizers, or a long grace period.
 
 use drydock_machinery::placement::is_node_ready;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::report::Finding;
@@ -16,11 +16,15 @@ const LONG_GRACE: u64 = 600;
 /// `canRemoveFinalizer` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/job/job_controller.go>.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
+/// How long before the newest object of a dump its oldest is taken to have been saved, if the dump has several files.
+const SAVING_TIME: SignedDuration = SignedDuration::from_mins(10);
+
 pub(super) fn check(
     drain: &SimulatedDrain<'_>,
     pod: &Pod,
     node: Option<&Node>,
     now: Timestamp,
+    is_saved_gradually: bool,
 ) -> Option<Finding> {
     let (severity, outlook) = match drain.escalation().ignore_terminating_after_seconds {
         Some(seconds) => (
@@ -69,7 +73,8 @@ pub(super) fn check(
         .filter(|one| *one != JOB_TRACKING)
         .collect::<Vec<_>>()
         .join(", ");
-    let is_overdue = pods::is_stuck_terminating(pod, now);
+    let is_overdue = pods::is_stuck_terminating(pod, now)
+        && (!is_saved_gradually || deleted.is_some_and(|end| now.duration_since(end) >= SAVING_TIME));
     Some(match (is_overdue, finalizers.is_empty()) {
         (true, true) => severity.finding(
             Check::StuckTerminating,

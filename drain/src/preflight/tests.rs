@@ -9,9 +9,11 @@ use crate::{pods, trim};
 
 mod argo;
 mod check;
+mod endpoints;
 mod hooks;
 mod operators;
 mod opt_in;
+mod replacements;
 mod resized;
 mod sampling;
 mod second_writer;
@@ -164,6 +166,7 @@ impl Scene {
             surge: part("surge").as_str().unwrap().parse::<SurgeMode>().unwrap(),
             surge_timeout: None,
             controller_down: typed(part("down")),
+            ..ClusterFacts::default()
         }
     }
 

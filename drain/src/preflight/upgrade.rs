@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::accepted::Ignore;
 use super::assumptions::Assumption;
+use super::doubt::Doubt;
 use super::outcome::UpgradeOutcome;
 use super::report::Finding;
 use super::upgrader::BridgeSettings;
@@ -74,6 +75,9 @@ pub struct UpgradeEffect {
     /// Whether the workload's pod is labeled as a part of Drydock. Anybody can set that label, so it must not change an outcome.
     #[serde(skip)]
     pub is_of_drydock: bool,
+    /// Set if the effect occurs only if a replacement cannot start, and that is unknown.
+    #[serde(skip)]
+    pub doubt: Option<Doubt>,
 }
 
 /// The description of an effect. In JSON, both parts are one string.
@@ -108,7 +112,7 @@ pub struct WorkloadPrediction {
     pub drydock: UpgradeOutcome,
     /// Like `drydock`, once the `opt_in_command` of every workload has been run.
     pub after_opt_in: UpgradeOutcome,
-    /// The shell command that opts the workload in to surges, if that leaves it unharmed.
+    /// The shell command that opts the workload in to surges, if that leaves it unharmed as long as its replacements start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub opt_in_command: Option<String>,
     /// The effects on the workload: first those with plain evictions, then those with Drydock. Each of the two groups is sorted
@@ -133,6 +137,9 @@ pub struct UpgradePrediction {
     pub node_findings: Vec<Finding>,
     /// What the prediction assumes, or cannot see.
     pub assumptions: BTreeSet<Assumption>,
+    /// The doubts on which an outcome depends, before or after the opt-ins.
+    #[serde(skip)]
+    pub doubts: BTreeSet<Doubt>,
 }
 
 impl UpgradePrediction {

@@ -3,7 +3,7 @@
 //! An upgrader has rules of its own, and reaches Drydock only through the *bridge* (our eviction webhook). The bridge delays an
 //! eviction for the pod's *hooks* (EvictionHooks) and its *surge* (starting the replacement first).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -28,7 +28,7 @@ use crate::self_test::BridgeFailure;
 use crate::surge::{annotation, scaled};
 use crate::{pod_fields, pods, role, times};
 
-const FREE_DEVICE: &str = "Keep a device free on another node, or add a node first.";
+const AWAIT_WORK: &str = "An EvictionHook with spec.wait lets the pod finish first, whichever tool drains the node. Or use kubectl drydock drain, which waits for the annotation.";
 const TRY_UPGRADE: &str = "Keep the PDB: once AKS evicts the pod, Drydock satisfies the PDB by starting a replacement first. If AKS refuses, add a replica for the upgrade.";
 const MORE_TIME: &str = "Shorten the grace period of the pod that is evicted last, or raise your drainer's time limit and bridge.deadline.";
 
@@ -82,9 +82,8 @@ impl BridgeSettings {
             let bridged: Vec<_> = steps.iter().filter(|step| !is_left_out(step.pod)).collect();
             comparison.end_waits(deadline, late_surges(cluster, drain, &bridged, deadline));
         }
-        if upgrader.is_some_and(|upgrader| !upgrader.is_autoscaler()) {
-            comparison.report_annotated_work_as_killed(cluster.now);
-        }
+        comparison
+            .report_annotated_work_as_killed(node.and_then(karpenter::node_pool).is_some(), cluster.now);
         comparison.with_drydock.retain(|judged| !is_left_out(judged.pod));
         comparison.with_drydock.extend(
             comparison
@@ -137,41 +136,13 @@ impl FindingComparison<'_> {
         }
     }
 
-    /// For each surged pod whose replacement may find no free device for its `ResourceClaim`, copies the pod's harmful findings
-    /// from `without_drydock` to `with_drydock`, marked as uncertain.
-    ///
-    /// Returns whether there is such a pod.
-    pub(super) fn add_device_risks(&mut self, has_spares: bool) -> bool {
-        let is_at_risk = |judged: &FindingOutcome<'_>| {
-            judged.finding.check == Check::Surged && may_lack_device(judged.pod, has_spares)
+    /// Reports the work of pods with a do-not-evict annotation as killed: Drydock's own drains can wait for such pods, but
+    /// `kubectl drain` and a provider's upgrade do not. Karpenter waits only for its own annotation.
+    fn report_annotated_work_as_killed(&mut self, is_karpenter: bool, now: Timestamp) {
+        let is_awaited = |judged: &FindingOutcome<'_>| {
+            judged.finding.check == Check::BusyPod
+                && !(is_karpenter && karpenter::owners_value(&judged.pod.metadata).is_some())
         };
-        let at_risk = self.pods_with(is_at_risk);
-        for judged in &self.without_drydock {
-            if at_risk.contains(&id(judged.pod)) && judged.outcome != UpgradeOutcome::Unharmed {
-                let cause = format!(
-                    "{}, and a replacement may find no free device",
-                    judged.finding.summary()
-                );
-                let mut finding = judged.finding.clone().because(cause);
-                finding.message = format!(
-                    "If no other node has a device for the pod's ResourceClaim, this may happen: {}",
-                    finding.message
-                );
-                let finding = finding.with_remedy(FREE_DEVICE);
-                self.with_drydock.push(FindingOutcome::new(
-                    judged.pod,
-                    finding,
-                    judged.outcome.uncertain(),
-                ));
-            }
-        }
-        !at_risk.is_empty()
-    }
-
-    /// Reports the work of pods with a do-not-evict annotation as killed: Drydock's own drains can wait for such pods, but a
-    /// provider's upgrade does not.
-    fn report_annotated_work_as_killed(&mut self, now: Timestamp) {
-        let is_awaited = |judged: &FindingOutcome<'_>| judged.finding.check == Check::BusyPod;
         // A server that is marked as busy already has the findings about its outage.
         let is_down = |judged: &FindingOutcome<'_>| judged.outcome == UpgradeOutcome::Down;
         let annotated = &self.pods_with(is_awaited) - &self.pods_with(is_down);
@@ -188,11 +159,14 @@ impl FindingComparison<'_> {
             .iter()
             .filter(|judged| annotated.contains(&id(judged.pod)) && is_killed(judged))
         {
-            let finding = judged
-                .finding
-                .clone()
-                .because("the eviction kills running work, since the provider's upgrade ignores do-not-evict annotations");
-            let finding = finding.with_remedy(losses::remedy(judged.pod, now));
+            let finding = judged.finding.clone().because(
+                "the eviction kills running work, since the drainer ignores the do-not-evict annotation",
+            );
+            let finding = finding.with_remedy(if losses::seems_endless(judged.pod, now) {
+                losses::remedy(judged.pod, now)
+            } else {
+                AWAIT_WORK
+            });
             self.with_drydock
                 .push(FindingOutcome::new(judged.pod, finding, UpgradeOutcome::Down));
         }
@@ -259,16 +233,6 @@ fn after_deadline<'a>(
     FindingOutcome::new(plain.pod, finding.because(cause), outcome)
 }
 
-/// Whether the pod's replacement may find no free device. A spare node has the same devices as the drained node, but a
-/// `ResourceClaim` that pods share stays allocated where it is.
-fn may_lack_device(pod: &Pod, has_spares: bool) -> bool {
-    let mut claims = pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.resource_claims.iter().flatten());
-    claims.any(|claim| !has_spares || claim.resource_claim_name.is_some())
-}
-
 fn is_active(pod: &Pod) -> bool {
     !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none()
 }
@@ -307,44 +271,6 @@ pub(super) fn never_cordoned<'a>(
     };
     let all = found.iter().filter(|_| karpenter::node_pool(node).is_some());
     all.filter_map(|found| judged(&found.pod)).collect()
-}
-
-/// Findings for a node's pods whose replacements [may find no free device](may_lack_device), if such pods outnumber the
-/// disruptions that their PDB allows.
-///
-/// Each pod beyond that number gets a finding, because it can be evicted only after an earlier pod's replacement has found a
-/// device.
-pub(super) fn awaiting_devices<'a>(
-    cluster: &IndexedCluster<'_>,
-    found: &[&'a ParsedPod],
-    has_spares: bool,
-) -> Vec<FindingOutcome<'a>> {
-    let finding = Warns
-        .finding(
-            Check::BudgetUsedUp,
-            "The PDB runs out of allowed disruptions if no other node has a device for the pods' ResourceClaims.",
-        )
-        .because("the PDB runs out of allowed disruptions if replacements find no free device")
-        .with_remedy(FREE_DEVICE);
-    let (mut evicted, mut kept) = (BTreeMap::<_, i32>::new(), Vec::new());
-    for pod in found.iter().map(|found| &found.pod) {
-        if may_lack_device(pod, has_spares)
-            && pod_fields::is_ready(pod)
-            && let [budget] = cluster.budgets.of(pod)[..]
-            && let PdbVerdict::Allows(allowed) = budgets::verdict(budget)
-        {
-            let count = evicted.entry(std::ptr::from_ref(budget)).or_default();
-            *count += 1;
-            if *count > allowed {
-                kept.push(FindingOutcome::new(
-                    pod,
-                    finding.clone(),
-                    UpgradeOutcome::MayBlock,
-                ));
-            }
-        }
-    }
-    kept
 }
 
 /// Findings for the pods that never end, and whose `do-not-disrupt` annotation keeps Karpenter from replacing their node. See

@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::availability::{self, SimulatedEviction};
 use super::cluster::IndexedCluster;
+use super::doubts::Doubts;
+use super::endpoints;
 use super::nodes;
 use super::parsed_pod::ParsedPod;
 use super::pinned::{self, EvictionStep};
@@ -36,6 +38,7 @@ pub(super) struct PlanWalk<'a> {
     /// Empty for a drain without Drydock.
     pub(super) steps: Vec<EvictionStep<'a>>,
     pub(super) contended: ContendedResources,
+    pub(super) doubts: Doubts,
 }
 
 /// A pod that the drain plan selects for eviction.
@@ -103,6 +106,7 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
     }
     let mut workloads = availability::findings(cluster, &simulation.evictions);
     shared_claims::add_warnings(cluster, &simulation.evictions, &mut workloads);
+    endpoints::add_findings(cluster, &simulation.evictions, &mut workloads);
     report.extend(workloads);
     pinned::annotate(cluster, drain, &steps, &mut report);
     PlanWalk {
@@ -110,6 +114,7 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
         leaving,
         steps,
         contended: simulation.scheduler.contended.take(),
+        doubts: simulation.scheduler.doubts.take(),
         evictions: simulation.evictions,
     }
 }

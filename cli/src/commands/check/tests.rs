@@ -15,6 +15,7 @@ mod bridge;
 mod odd_objects;
 mod opt_in;
 mod own_pods;
+mod unknown;
 
 /// The objects of a cluster, by resource.
 #[derive(Clone)]
@@ -266,7 +267,7 @@ async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
         ("/workloads/0/name", "deployment/web"),
         ("/workloads/0/kubectlDrain", "Blocks"),
         ("/workloads/0/drydock", "Blocks"),
-        ("/workloads/0/afterOptIn", "Unharmed"),
+        ("/workloads/0/afterOptIn", "MayBlock"),
         ("/workloads/0/findings/0/with", "kubectlDrain"),
         ("/workloads/0/findings/0/pdbs/0", "web"),
         ("/workloads/0/findings/0/nodes/0", "node-a"),

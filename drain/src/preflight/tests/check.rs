@@ -266,10 +266,14 @@ fn room_that_workloads_compete_for_makes_an_outcome_uncertain() {
 #[test]
 fn without_nodes_the_findings_that_need_none_remain() {
     let blind = |pods| upgraded(pods).with("nodes", json!([]));
-    blind("a").ends("Down Unharmed").pdb(1, 1).ends("Blocks Unharmed");
+    blind("a")
+        .ends("Down MayGoDown")
+        .pdb(1, 1)
+        .ends("Blocks MayBlock");
+    blind("ab").pdb(2, 1).ends("Unharmed Unharmed");
     blind("aa").owned_by("StatefulSet").ends("Down Down");
     let protected = blind("aa").pdb(2, 1);
-    protected.ends("Unharmed Unharmed");
+    protected.ends("MayBlock MayBlock");
     let pinned = protected.with("pods.*.spec.nodeSelector", json!({"kubernetes.io/hostname": "a"}));
     pinned.ends("Blocks Blocks");
 }
@@ -457,8 +461,8 @@ fn the_pods_of_another_scheduler_are_not_simulated() {
     let tainted = upgraded("aa").pdb(2, 1).with("nodes.*.spec.taints", taints);
     assert!(tainted.ends("Blocks Blocks").mentions("stays Pending"));
     let other = tainted.with("pods.*.spec.schedulerName", "fargate-scheduler");
-    assert!(!other.ends("Unharmed Unharmed").mentions("stays Pending"));
-    assert!(other.mentions("simulates only the default scheduler"));
+    assert!(!other.ends("MayBlock MayBlock").mentions("stays Pending"));
+    assert!(other.mentions("another scheduler places the pod"));
     other
         .with("pods.*.spec.nodeSelector.host", "a")
         .ends("Blocks Blocks");

@@ -193,7 +193,7 @@ fn an_eviction_webhook_decides_about_the_pods_that_it_is_meant_for() {
         .with_webhook("mutator.kubevirt.io", &["pods"])
         .ends("Down Down");
     let policy = machine.with_webhook("validation.gatekeeper.sh", &["*", "pods/eviction"]);
-    assert!(!policy.ends("Down Down").mentions("webhook"));
+    assert!(!policy.ends("Down Down").mentions("gatekeeper"));
     let only = |namespace: &str| json!({"matchLabels": {"kubernetes.io/metadata.name": namespace}});
     decided
         .with("webhooks.0.namespaceSelector", only("bank"))
@@ -375,7 +375,7 @@ fn no_advice_edits_the_pdb_of_an_operator() {
 fn drydocks_own_webhooks_are_known() {
     let machine = upgraded("a").controlled_by("example.com/v1", "Machine");
     let own = machine.with_webhook("own-evictions.drydock.local", &["pods/eviction"]);
-    assert!(!own.ends("Down Down").mentions("webhook"));
+    assert!(!own.ends("Down Down").mentions("own-evictions"));
 }
 
 #[test]

@@ -124,8 +124,10 @@ fn a_pool_of_karpenter_has_room_for_what_can_leave_its_node() {
     let alone = surged("a").with("nodes.1.spec.unschedulable", true);
     alone.finds("?NoRoom ?SingleReplica");
     let pooled = alone.with("nodes.0.metadata.labels", labels.clone());
-    pooled.finds("NewNode Surged").says("NodePool general");
-    pooled.pdb(1, 1).finds("NewNode Surged");
+    pooled
+        .finds("?ReplacementUnknown NewNode Surged")
+        .says("NodePool general");
+    pooled.pdb(1, 1).finds("?ReplacementUnknown NewNode Surged");
     surged("a")
         .with("nodes.0.metadata.labels", labels)
         .finds("Surged");

@@ -208,7 +208,22 @@ fn work_that_is_killed_counts_and_work_that_is_waited_for_does_not() {
             .ends("Unharmed Unharmed");
         task.with_do_not_disrupt()
             .ends("Down Unharmed")
+            .ends_as(&chart_defaults(), "Down Down")
+            .on(KARPENTER)
             .ends_as(&chart_defaults(), "Down Unharmed");
+        let marked = task.with(
+            "pods.*.metadata.annotations",
+            json!({crate::busy::SAFE_TO_EVICT: "false"}),
+        );
+        marked
+            .ends("Down Unharmed")
+            .ends_as(&chart_defaults(), "Down Down");
+        marked.on(KARPENTER).ends_as(&chart_defaults(), "Down Down");
+        assert!(
+            json!(marked.upgrade_as(&chart_defaults()))
+                .to_string()
+                .contains("kubectl drydock drain")
+        );
         task.with_do_not_disrupt()
             .on(EKS)
             .ends_as(&chart_defaults(), "Down Down");

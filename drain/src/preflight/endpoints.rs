@@ -1,0 +1,190 @@
+//! Predicts which Services lose their last ready endpoint in a drain. That can happen while their workloads keep other replicas,
+//! as when a Service selects only a database's primary.
+
+use std::collections::{BTreeMap, HashMap};
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::availability::SimulatedEviction;
+use super::cluster::IndexedCluster;
+use super::disruptions::allowed;
+use super::losses::WorkOutcome;
+use super::pod_summary::PodSummary;
+use super::report::Finding;
+use super::report::Severity::Warns;
+use super::serving::serving_workload;
+use crate::checks::Check;
+use crate::names::truncated;
+use crate::pod_fields;
+use crate::pods::{self, NO_LABELS};
+use crate::services::{CountedService, LabeledPod, counted_for};
+use crate::surge::ReplicaSetOwner;
+
+/// The labels by which a Service can select one pod of a StatefulSet for good.
+const IDENTITY_LABELS: [&str; 2] = [
+    "statefulset.kubernetes.io/pod-name",
+    "apps.kubernetes.io/pod-index",
+];
+
+fn labeled(pod: &PodSummary) -> LabeledPod<'_> {
+    LabeledPod {
+        namespace: pod.namespace(),
+        name: &pod.name,
+        labels: pod.labels(),
+    }
+}
+
+fn labeled_pod(pod: &Pod) -> LabeledPod<'_> {
+    LabeledPod {
+        namespace: pod_fields::namespace(pod),
+        name: pod_fields::name(pod),
+        labels: pod.metadata.labels.as_ref().unwrap_or(&NO_LABELS),
+    }
+}
+
+/// Adds a finding for each Service that goes down. If the pod's workload goes down anyway, its finding in `workloads` names the
+/// Service instead, so that accepting that finding accepts the outage.
+pub(super) fn add_findings<'a>(
+    cluster: &IndexedCluster<'_>,
+    evictions: &[SimulatedEviction<'a>],
+    workloads: &mut Vec<(&'a Pod, Finding)>,
+) {
+    let mut evicted = BTreeMap::<_, (_, _, Vec<&SimulatedEviction<'a>>)>::new();
+    for one in evictions {
+        if one.work == WorkOutcome::None && pod_fields::is_ready(one.pod) {
+            for (service, ready) in cluster.counted_services(labeled_pod(one.pod)) {
+                let entry = evicted.entry((&service.namespace, &service.name));
+                entry.or_insert((service, ready, Vec::new())).2.push(one);
+            }
+        }
+    }
+    let is_down = |finding: &Finding| finding.check.is_outage() || finding.check == Check::EvictionWebhook;
+    let outages = workloads
+        .iter()
+        .enumerate()
+        .filter(|(_, (_, finding))| is_down(finding));
+    let outages: HashMap<_, _> = outages
+        .map(|(index, (pod, _))| (std::ptr::from_ref(*pod), index))
+        .collect();
+    for (service, ready, endpoints) in evicted.into_values() {
+        if endpoints.len() < ready || keeps_an_endpoint(cluster, service, &endpoints) {
+            continue;
+        }
+        let name = truncated(&service.name);
+        for one in endpoints.into_iter().filter(|one| counts(cluster, service, one)) {
+            match outages
+                .get(&std::ptr::from_ref(one.pod))
+                .and_then(|index| workloads.get_mut(*index))
+            {
+                Some((_, outage)) => {
+                    outage.message = format!(
+                        "{} The Service {name} then has no ready endpoint.",
+                        outage.message
+                    );
+                }
+                None => workloads.extend(finding(cluster, &name, one).map(|finding| (one.pod, finding))),
+            }
+        }
+    }
+}
+
+/// Whether the Service has a ready endpoint throughout, although the drain wants to evict all of them.
+fn keeps_an_endpoint(
+    cluster: &IndexedCluster<'_>,
+    service: &CountedService,
+    endpoints: &[&SimulatedEviction<'_>],
+) -> bool {
+    let count = endpoints.len();
+    let waits_for_others = |one: &&SimulatedEviction<'_>| {
+        one.budget.is_some_and(|budget| allowed(budget) < count)
+            || one.group_limit().is_some_and(|(limit, _)| limit < count)
+            || one
+                .surge_outcome
+                .awaits_replacement(cluster.facts.workloads.of(one.pod))
+    };
+    let stays = |one: &&SimulatedEviction<'_>| {
+        let is_alone = serving_workload(one.pod).is_none_or(|key| cluster.ready.get(&key) == Some(&1));
+        let names_pod = service.selector.iter().any(|(key, value)| {
+            IDENTITY_LABELS.contains(&key.as_str()) || value == pod_fields::name(one.pod)
+        });
+        // A hook's call or Job is taken to hand a role over, as it is taken to save a task's work. So is an operator that
+        // keeps the pod until then.
+        let hands_over = (one.is_prepared && !is_alone && !names_pod) || one.is_up_to_operator;
+        hands_over || (one.surge_outcome.is_surged() && selects_replacement(cluster, service, one.pod))
+    };
+    endpoints.iter().any(stays) || (count > 1 && endpoints.iter().all(waits_for_others))
+}
+
+/// False if the Service selects a label that the pod got after its creation, such as that of a leader.
+fn selects_replacement(cluster: &IndexedCluster<'_>, service: &CountedService, pod: &Pod) -> bool {
+    let template = cluster
+        .facts
+        .workloads
+        .of(pod)
+        .and_then(|one| one.template_labels.as_ref());
+    template.is_none_or(|labels| {
+        service.selector.iter().all(|(key, value)| {
+            labels.get(key) == Some(value) || ReplicaSetOwner::hash_labels().any(|hash| hash == key)
+        })
+    })
+}
+
+/// Whether the pod shares its PDB with other members of an operator's application.
+fn is_member(cluster: &IndexedCluster<'_>, one: &SimulatedEviction<'_>) -> bool {
+    one.budget
+        .is_some_and(|budget| cluster.applications.ready(one.pod, budget) > 1)
+}
+
+/// Applies [`counted_for`]. If an operator gives each member a workload of its own, the other members are the siblings.
+fn counts(cluster: &IndexedCluster<'_>, service: &CountedService, one: &SimulatedEviction<'_>) -> bool {
+    let (pod, running) = (labeled_pod(one.pod), &cluster.capacity.pods);
+    let mut siblings = running.replicas(one.pod);
+    if let Some(budget) = one
+        .budget
+        .filter(|_| siblings.len() < 2 && is_member(cluster, one))
+        && let Some(selector) = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref())
+    {
+        siblings = running.selected_by(selector, Some(pod.namespace));
+        siblings.retain(|other| {
+            cluster
+                .budgets
+                .of_metadata(&other.metadata)
+                .iter()
+                .any(|its| std::ptr::eq(*its, budget))
+        });
+    }
+    let siblings = siblings
+        .iter()
+        .map(|other| labeled(other))
+        .filter(|other| other.name != pod.name);
+    let selecting = |pod| {
+        cluster
+            .counted_services(pod)
+            .into_iter()
+            .map(|(service, _)| service)
+            .collect()
+    };
+    counted_for(pod, siblings, selecting).contains(&service)
+}
+
+/// Whether nothing that the simulation cannot follow may save the Service of an evicted pod.
+pub(super) fn is_certain(cluster: &IndexedCluster<'_>, one: &SimulatedEviction<'_>) -> bool {
+    !(one.surge_outcome.is_surged() || one.is_prepared || one.is_assumed)
+        && cluster.webhooks.deciding(one.pod).is_none()
+}
+
+/// `None` if a PDB keeps the pod, or if the pod has no controller and is reported as lost for that.
+fn finding(cluster: &IndexedCluster<'_>, service: &str, one: &SimulatedEviction<'_>) -> Option<Finding> {
+    if one.is_blocked_by_budget || (pods::workload(&one.pod.metadata).is_none() && !is_member(cluster, one)) {
+        return None;
+    }
+    let remedy = if pods::is_daemon_set_pod(&one.pod.metadata) {
+        "Run the DaemonSet on a second node, or pass --daemonset-pods=ignore."
+    } else {
+        "Let the Service select a second pod, or hand the pod's role over first, with an EvictionHook."
+    };
+    let will = if is_certain(cluster, one) { "will" } else { "may" };
+    let message = format!("The Service {service} {will} be down: the drain evicts its last ready endpoint.");
+    let finding = Warns.finding(Check::LastEndpoint, message).with_remedy(remedy);
+    Some(finding.because(format!("the Service {service} loses its last ready endpoint")))
+}
