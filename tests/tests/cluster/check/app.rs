@@ -4,7 +4,7 @@ use drydock_drain::busy::SAFE_TO_EVICT;
 use serde_json::{Value, json};
 
 use crate::fixture::{
-    Build as _, GUARD, SURGE, deployment, is_terminating, node_selector, object, pdb, pod, workload,
+    Build as _, GUARD, SURGE, deployment, is_terminating, is_true, node_selector, object, pdb, pod, workload,
 };
 use crate::surge::argo::HASH;
 
@@ -68,10 +68,18 @@ pub(super) enum Quirk {
     OtherController,
     /// It must run beside a pod that is pinned to its node.
     BesidePinned,
+    /// A Service selects only its first pod. Its replicas never share a node.
+    Primary,
+    /// Pod Security is tightened after its pods have started, and rejects their replacements.
+    Insecure,
+    /// It runs on the first node, and each other node has a pod that [`Self::Repels`] it.
+    Repelled,
+    /// It is pinned, and has an anti-affinity to the workload that it is named after.
+    Repels,
 }
 
 impl Quirk {
-    const fn has_host_port(self) -> bool {
+    pub(super) const fn has_host_port(self) -> bool {
         matches!(self, Self::HostPort | Self::SidecarHostPort)
     }
 
@@ -90,6 +98,7 @@ impl Quirk {
                     | Self::HardSpread
                     | Self::OnlyNode
                     | Self::BesidePinned
+                    | Self::Repelled
             )
     }
 
@@ -97,9 +106,11 @@ impl Quirk {
     pub(super) fn first_node(self, replicas: usize, random: &mut fastrand::Rng) -> usize {
         let first = usize::from(random.u8(..)) % NODES;
         let is_kept_apart = self.has_host_port()
-            || matches!(self, Self::OnePerNode | Self::Tight)
+            || matches!(self, Self::OnePerNode | Self::Tight | Self::Primary)
             || (self == Self::HardSpread && replicas == NODES);
-        if is_kept_apart {
+        if self == Self::Repelled {
+            0
+        } else if is_kept_apart {
             first.max(replicas - 1)
         } else {
             first
@@ -217,6 +228,7 @@ impl App {
                 1,
                 Some(Budget::MinAvailable(1)),
             ),
+            app("primary", "StatefulSet", 2, Quirk::Primary, 1, None),
             app("one-failing", "Deployment", 2, Quirk::OneFailing, 0, None),
         ];
         if nodes == Nodes::Replaced {
@@ -236,7 +248,7 @@ impl App {
     fn lacks_room(&self) -> bool {
         match self.quirk {
             Quirk::OnePerNode | Quirk::Tight | Quirk::HardSpread => self.replicas == NODES,
-            Quirk::Full | Quirk::Competes | Quirk::OnlyNode => true,
+            Quirk::Full | Quirk::Competes | Quirk::OnlyNode | Quirk::Repelled => true,
             quirk => quirk.has_host_port() && self.replicas == NODES,
         }
     }
@@ -245,7 +257,7 @@ impl App {
     pub(super) fn is_tied(&self) -> bool {
         matches!(
             self.quirk,
-            Quirk::Pinned | Quirk::LocalVolume | Quirk::LocalMembers | Quirk::BesidePinned
+            Quirk::Pinned | Quirk::LocalVolume | Quirk::LocalMembers | Quirk::BesidePinned | Quirk::Repels
         )
     }
 
@@ -296,7 +308,8 @@ impl App {
             kind => workload(kind, name, self.replicas),
         };
         base = base.pod_spec(json!({"schedulingGates": [{"name": "example.com/start"}]}));
-        if self.lacks_room() && nodes == Nodes::Return && !self.is_paced() {
+        if (self.lacks_room() && nodes == Nodes::Return && !self.is_paced()) || self.quirk == Quirk::Insecure
+        {
             // The prediction for these pods holds however long their surge waits.
             base = base.annotation(&format!("{SURGE}-timeout"), "3s");
         }
@@ -315,14 +328,19 @@ impl App {
         let needs = |resource: &str| json!({"containers": [{"name": "main", "image": "main", "resources": {"limits": {resource: "1"}}}]});
         let mut objects = Vec::new();
         let one = match self.quirk {
-            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment => base,
+            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment | Quirk::Repelled => base,
             Quirk::Recreate => base.spec(json!({"strategy": {"type": "Recreate"}})),
             Quirk::NoSurge => base.spec(json!({"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}})),
             Quirk::OptedOut => base.annotation(SURGE, "false"),
             Quirk::Pinned => base.pod_spec(json!({"nodeSelector": {HOSTNAME: host}})),
-            Quirk::OnePerNode => base.pod_spec(json!({"affinity": {"podAntiAffinity": {
-                "requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": HOSTNAME, "labelSelector": own}],
-            }}})),
+            Quirk::OnePerNode => base.pod_spec(away_from(name)),
+            Quirk::Repels => base.pod_spec(away_from(name.split('-').next().unwrap_or_default())).pod_spec(json!({"nodeSelector": {HOSTNAME: host}})),
+            Quirk::Primary => {
+                let selector = json!({"statefulset.kubernetes.io/pod-name": format!("{name}-0")});
+                objects.push(object("Service", name).spec(json!({"selector": selector, "ports": [{"port": 80}]})));
+                base.pod_spec(away_from(name))
+            }
+            Quirk::Insecure => base.pod_spec(json!({"hostPID": true})),
             Quirk::HardSpread => base.pod_spec(json!({"topologySpreadConstraints": [
                 {"maxSkew": 1, "topologyKey": HOSTNAME, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own},
             ]})),
@@ -415,6 +433,12 @@ impl App {
         Some(object("EvictionHook", &self.name).spec(spec).spec(selector))
     }
 
+    /// Whether its clients can use this pod of it.
+    pub(super) fn serves(&self, pod: &Value) -> bool {
+        is_true(pod, "Ready")
+            && (self.quirk != Quirk::Primary || pod["metadata"]["name"] == format!("{}-0", self.name))
+    }
+
     /// Those of the pods that are its own and not terminating.
     pub(super) fn pods<'a>(&self, all: &'a [Value]) -> Vec<&'a Value> {
         let own = all
@@ -422,6 +446,12 @@ impl App {
             .filter(|pod| pod["metadata"]["labels"]["app"] == self.name);
         own.filter(|pod| !is_terminating(pod)).collect()
     }
+}
+
+/// The part of a pod's spec that keeps it off the nodes of this workload.
+fn away_from(app: &str) -> Value {
+    let term = json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": app}}});
+    json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}})
 }
 
 /// A claim and its volume, which is on this host or on the network.

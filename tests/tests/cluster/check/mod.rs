@@ -49,7 +49,10 @@ struct Prediction {
 
 impl Prediction {
     async fn of(plugin: &Plugin, flags: String, can_read_nodes: bool) -> Result<Self> {
-        let output = plugin.command(&format!("check {flags} -o json")).output();
+        // The test itself removes the scheduling gates that all its workloads have.
+        let output = plugin
+            .command(&format!("check {flags} --ignore SchedulingGate -o json"))
+            .output();
         let output = tokio::time::timeout(COMMAND_DEADLINE, output).await??;
         let errors = String::from_utf8_lossy(&output.stderr);
         let report: Value =
@@ -91,12 +94,6 @@ impl Prediction {
     fn errors(&self, scene: &Scene, drainer: Drainer, harms: &Harms) -> (Vec<String>, usize) {
         let mut vague = 0;
         let errors = scene.apps.iter().filter_map(|app| {
-            // Without the nodes, it says that it assumes room. Hooks come with Drydock.
-            if (app.quirk.needs_nodes() && !self.can_read_nodes)
-                || (app.quirk == Quirk::Group && !self.is_installed)
-            {
-                return None;
-            }
             let found = self.outcome(scene, &format!("{}/{}", app.kind.to_lowercase(), app.name));
             // Without the bridge, it predicts Drydock's own drain, which evicts such a pod only with the consent that the test gives.
             let is_protected = app.kind == "Pod"
@@ -111,12 +108,16 @@ impl Prediction {
             let may_be_vague = app.replicas > 1
                 || app.quirk == Quirk::Competes
                 || (!self.can_read_nodes && drainer == Drainer::Drydock);
+            // Without the nodes or the hooks, it cannot know the harm. It still must not deny that there is any.
+            let lacks_facts = (app.quirk.needs_nodes() && !self.can_read_nodes)
+                || (app.quirk == Quirk::Group && !self.is_installed);
             let outcome = found.and_then(|one| one[drainer.column()].as_str());
             vague += usize::from(matches!(outcome, Some("MayGoDown" | "MayBlock")));
             let is_right = match outcome {
+                Some("Unharmed") => harm.is_none(),
+                Some(_) if lacks_facts => true,
                 Some("Blocks") => harm == Some(Harm::Blocks),
                 Some("Down") => harm == Some(Harm::Down),
-                Some("Unharmed") => harm.is_none(),
                 Some("MayGoDown") => may_be_vague && harm != Some(Harm::Blocks),
                 Some("MayBlock") => may_be_vague && app.budget.is_some(),
                 _ => false,

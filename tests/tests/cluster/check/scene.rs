@@ -67,6 +67,10 @@ impl Scene {
             .await?;
         }
         scene.break_pods().await?;
+        if scene.apps.iter().any(|app| app.quirk == Quirk::Insecure) {
+            let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
+            scope.patch(&format!("/api/v1/namespaces/{name}"), labels).await?;
+        }
         // A change of a pod updates only one of its PDBs, so they come last.
         let mut budgets = Vec::new();
         for app in &scene.apps {

@@ -25,10 +25,20 @@ const SHAPES: &[Shape] = &[
         Some(Budget::MinAvailable(NODES)),
     ),
     ("StatefulSet", 2, Quirk::None, true, None),
-    ("Deployment", 2, Quirk::HostPort, false, None),
+    ("Deployment", 1, Quirk::Insecure, true, None),
+    (
+        "Deployment",
+        2,
+        Quirk::Insecure,
+        false,
+        Some(Budget::MinAvailable(1)),
+    ),
+    ("Deployment", 1, Quirk::Repelled, true, None),
     ("Pod", 1, Quirk::Awaited, false, None),
     ("Pod", 1, Quirk::HookWithoutCronJob, false, None),
     ("StatefulSet", NODES, Quirk::Tight, true, None),
+    ("Deployment", 1, Quirk::SharedVolume, true, None),
+    ("Deployment", 2, Quirk::HostPort, false, None),
     (
         "Deployment",
         NODES,
@@ -36,7 +46,6 @@ const SHAPES: &[Shape] = &[
         false,
         Some(Budget::MinAvailable(NODES)),
     ),
-    ("Deployment", 1, Quirk::SharedVolume, true, None),
     ("Deployment", 1, Quirk::OnlyNode, true, None),
     ("Deployment", 2, Quirk::NoSurge, true, None),
     (
@@ -85,7 +94,18 @@ pub(super) fn of_seed(seed: u64, random: &mut fastrand::Rng) -> Vec<App> {
             quirk: Quirk::Pinned,
             ..app
         }));
+        apps.extend((1..NODES).filter(|_| quirk == Quirk::Repelled).map(|node| App {
+            name: format!("{}-{node}", app.neighbour()),
+            quirk: Quirk::Repels,
+            is_always: false,
+            node,
+            ..app
+        }));
         apps.push(app);
+    }
+    // Pod Security holds for the whole namespace, and forbids host ports too.
+    if apps.iter().any(|app| app.quirk == Quirk::Insecure) {
+        apps.retain(|app| !app.quirk.has_host_port());
     }
     apps
 }

@@ -193,7 +193,7 @@ impl Upgrade<'_> {
     ) -> Result<bool> {
         let ready = pods.iter().filter(|pod| is_true(pod, "Ready")).count();
         let is_failing = app.quirk == Quirk::Failing;
-        if ready == 0 && !is_failing {
+        if !pods.iter().any(|pod| app.serves(pod)) && !is_failing {
             self.harms.entry(app.name.clone()).or_insert(Harm::Down);
         }
         let mut left = pods.to_vec();
@@ -226,7 +226,9 @@ impl Upgrade<'_> {
         {
             self.scene.start_pods(pods).await?;
         }
-        let has_all = pods.len() == app.replicas || (app.kind == "Pod" && pods.is_empty());
+        let has_all = pods.len() == app.replicas
+            || (app.kind == "Pod" && pods.is_empty())
+            || app.quirk == Quirk::Insecure;
         let has_settled = is_failing || (has_all && pods.iter().all(|pod| is_settled(pod)));
         if left.is_empty() {
             let may_stay_down = is_failing || (app.is_tied() && self.scene.nodes == Nodes::Replaced);
