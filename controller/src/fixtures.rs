@@ -150,6 +150,7 @@ pub(crate) fn empty_stores() -> Stores {
         nodes: Store::synced_with(Vec::new()),
         namespaces: Store::synced_with(Vec::new()),
         budgets: Store::synced_with(Vec::new()),
+        services: Store::synced_with(Vec::new()),
         servers: Servers::default(),
         registered: Arc::default(),
         selectors: Arc::default(),

@@ -271,6 +271,10 @@ rules:
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [list, watch]
+# Whether a drain takes a Service's last ready endpoint, and whether a surged pod is in a Service.
+- apiGroups: [""]
+  resources: [services]
+  verbs: [list, watch]
 # Takes a pod's disruption before its hook's call or Job, as an eviction would.
 - apiGroups: [policy]
   resources: [poddisruptionbudgets/status]
@@ -639,9 +643,6 @@ metadata:
   name: drydock-controller-unready
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
-- apiGroups: [""]
-  resources: [services]
-  verbs: [list, watch]
 - apiGroups: [""]
   resources: [pods/status]
   verbs: [patch]

@@ -97,10 +97,12 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
 ];
 
 /// The controller's optional permissions, each with its purpose. Older manifests lack them, and drains work without them.
-pub(crate) const OPTIONAL: [(&str, &[Rule]); 2] = [
+pub(crate) const OPTIONAL: [(&str, &[Rule]); 3] = [
     ("to protect Drydock's own pods in a drain", FOR_OWN_PODS),
     (TO_RUN_ROLLOUTS, FOR_ROLLOUTS),
+    (TO_RECORD_SERVICES, &[("list watch", "services", "", "")]),
 ];
+const TO_RECORD_SERVICES: &str = "to record the outages of Services";
 const TO_RUN_ROLLOUTS: &str = "to run rollouts";
 
 /// The further permissions that the controller needs if it runs with `--surge-argo-rollouts`.
@@ -178,7 +180,9 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             Ok(denied) if denied.iter().all(is_optional) => {
                 let mut purposes: Vec<_> = denied.iter().filter_map(|one| purpose(one)).collect();
                 purposes.dedup();
-                let affects_drains = purposes != [TO_RUN_ROLLOUTS];
+                let affects_drains = purposes
+                    .iter()
+                    .any(|one| ![TO_RUN_ROLLOUTS, TO_RECORD_SERVICES].contains(one));
                 let (purposes, denied) = (purposes.join(" and "), denied.join(", "));
                 CHECK
                     .warning(

@@ -108,9 +108,12 @@ pub(crate) struct Report {
     pub(crate) down: Vec<DisruptionRow>,
     pub(crate) interrupted: Vec<DisruptionRow>,
     pub(crate) degraded: Vec<DisruptionRow>,
-    /// Workloads without a pod whose outage the recorder has not confirmed yet. They do not count as down, because their owners
-    /// may have removed them on purpose.
-    unconfirmed: Vec<WorkloadRef>,
+    /// Workloads whose outage the recorder has not confirmed yet. They do not count as down, because their owners may have
+    /// removed them on purpose, or a hook may be handing their Service over.
+    unconfirmed: Vec<UnconfirmedRow>,
+    /// Whether the controller could not watch Services for some of the period.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    services_not_observed: bool,
     not_observed: Vec<RecordingGap>,
     /// When recording began, if that was later than `since`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,6 +123,14 @@ pub(crate) struct Report {
     cut: SizeLimitLoss,
     #[serde(skip_serializing_if = "Option::is_none")]
     store_loss: Option<StoreLoss>,
+}
+
+#[derive(Debug, Serialize)]
+struct UnconfirmedRow {
+    #[serde(flatten)]
+    workload: WorkloadRef,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    services: BTreeSet<String>,
 }
 
 /// What the history has lost to its size limit.
@@ -164,6 +175,9 @@ pub(crate) struct NodeRow {
 pub(crate) struct DisruptionRow {
     #[serde(flatten)]
     pub(crate) workload: WorkloadRef,
+    /// The Services that lost their last ready endpoint, if the workload had a ready pod for some of that time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    services: BTreeSet<String>,
     pub(crate) pod: String,
     pub(crate) node: String,
     drainer: String,
@@ -190,6 +204,7 @@ impl DisruptionRow {
     fn new(drain: &DrainRecord, harm: &Harm, now: Timestamp) -> Self {
         Self {
             workload: harm.workload.clone(),
+            services: harm.services.clone(),
             pod: harm.pod.clone(),
             node: drain.node.clone(),
             drainer: drain.drainer.clone(),
@@ -276,8 +291,13 @@ impl Report {
             degraded: rows(WorkloadEffect::Degraded),
             unconfirmed: unconfirmed
                 .iter()
-                .map(|(_, harm)| harm.workload.clone())
+                .map(|(_, harm)| UnconfirmedRow {
+                    workload: harm.workload.clone(),
+                    services: harm.services.clone(),
+                })
                 .collect(),
+            services_not_observed: history.lacks_services
+                || history.lacked_services_until >= Some(scope.since),
             not_observed: gaps.filter(|gap| gap.until >= scope.since).collect(),
             history_begins: Some(history.since).filter(|since| *since > scope.since),
             was_corrupted: history.replaces_corrupted && history.since > scope.since,
@@ -296,7 +316,8 @@ impl Report {
     /// Whether a disruption may be missing from the period that the history covers.
     fn may_miss_disruptions(&self) -> bool {
         let is_cut = self.cut.harms > 0 || self.cut.drains_until.is_some();
-        is_cut || self.is_behind || !self.not_observed.is_empty() || !self.unconfirmed.is_empty()
+        let has_gap = self.services_not_observed || !self.not_observed.is_empty();
+        is_cut || has_gap || self.is_behind || !self.unconfirmed.is_empty()
     }
 
     /// Every disruption: down, interrupted and degraded.

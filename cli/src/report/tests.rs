@@ -463,3 +463,33 @@ fn it_says_that_it_cannot_see_the_leader_of_an_operators_workload() {
         assert!(Report::new(&reading, &scope).is_complete);
     }
 }
+
+#[test]
+fn a_report_is_incomplete_for_a_period_in_which_services_were_not_watched() {
+    for (lacks_services, until, is_complete) in [
+        (true, None, false),
+        (false, Some(5), false),
+        (false, Some(-5), true),
+    ] {
+        let mut history = History::beginning(at(-100));
+        history.observed_until = at(10);
+        (history.lacks_services, history.lacked_services_until) = (lacks_services, until.map(at));
+        let reading = HistoryReading {
+            history,
+            is_lease_expired: false,
+            is_behind: false,
+            now: at(10),
+        };
+        let report = Report::new(
+            &reading,
+            &ReportScope {
+                since: at(0),
+                subject: None,
+                namespace: None,
+            },
+        );
+        let text = text::render(&report, true, 999, Colour::Off);
+        assert_eq!(report.is_complete, is_complete);
+        assert_eq!(text.contains("could not watch Services"), !is_complete, "{text}");
+    }
+}

@@ -316,7 +316,13 @@ impl Report {
 
     fn notes(&self, is_wide: bool) -> Vec<String> {
         let (cut, time) = (&self.cut, |at| self.time(at, "%H:%MZ"));
-        let unconfirmed: Vec<_> = self.unconfirmed.iter().map(ToString::to_string).collect();
+        let [unconfirmed, handing_over] = [true, false].map(|is_whole| {
+            let rows = self
+                .unconfirmed
+                .iter()
+                .filter(|row| row.services.is_empty() == is_whole);
+            rows.map(|row| row.workload.to_string()).collect::<Vec<_>>()
+        });
         let (undrained, refilled) = (self.unfinished(false), self.unfinished(true));
         let lacks_opt_in = self.rows().any(|row| row.outcome == Outcome::NotOptedIn);
         let notes = [
@@ -329,6 +335,12 @@ impl Report {
             self.store_loss.as_ref().map(drydock_drain::history::StoreLoss::message),
             (!unconfirmed.is_empty())
                 .then(|| format!("These workloads have no pods, and may be down or removed by their owners: {}.", abridged(&unconfirmed))),
+            (!handing_over.is_empty()).then(|| {
+                format!("A Service of these workloads lost its last endpoint, which may yet prove harmless, as in a hook's hand-over: {}.", abridged(&handing_over))
+            }),
+            self.services_not_observed.then(|| {
+                "The controller could not watch Services, so their outages may be missing. To see whether it still lacks the permission, run kubectl drydock doctor.".to_owned()
+            }),
             self.operator_managed.as_ref().map(|names| {
                 let names = such_as(",", names);
                 format!("The report cannot see a change of leader in an operator's workload{names}. Writes may have failed while pods were ready.")

@@ -4,7 +4,9 @@
 use std::borrow::Cow;
 
 use drydock_client::metadata::without_managed_fields;
-use k8s_openapi::api::core::v1::{Namespace, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus};
+use k8s_openapi::api::core::v1::{
+    Namespace, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Service,
+};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry, ObjectMeta, Time};
 use kube::Resource;
@@ -69,6 +71,10 @@ pub(crate) use decode_parts;
 impl Cached for Pod {}
 
 impl Cached for Namespace {
+    decode_parts!();
+}
+
+impl Cached for Service {
     decode_parts!();
 }
 

@@ -22,9 +22,13 @@ use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_drain::scale_down;
 use drydock_machinery::node_conditions;
+use drydock_machinery::own_pods::PART_OF;
 pub use drydock_machinery::placement::is_node_ready as is_ready;
-use k8s_openapi::api::core::v1::{Namespace, Node, NodeCondition, NodeSpec, NodeStatus};
+use k8s_openapi::api::core::v1::{
+    Namespace, Node, NodeCondition, NodeSpec, NodeStatus, Service, ServiceSpec,
+};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -151,6 +155,8 @@ watched_kinds! {
     /// PDBs. They are optional, because the controller uses them to predict when an eviction may succeed, and the eviction API
     /// enforces them anyway.
     budgets: PodDisruptionBudget, host, Optional, drop_bookkeeping;
+    /// Services. They are optional, because drains work without them. The history then says that it is incomplete.
+    services: Service, host, Optional, trim_service;
 }
 
 async fn drydock<K>(informer: Informer<K>, clients: Clients, cancel: CancellationToken)
@@ -435,6 +441,31 @@ fn trim_hook(hook: &mut EvictionHook) {
     let metadata = &mut hook.metadata;
     (metadata.managed_fields, metadata.owner_references) = (None, None);
     (metadata.labels, metadata.annotations) = (None, None);
+}
+
+fn trim_service(service: &mut Service) {
+    let metadata = std::mem::take(&mut service.metadata);
+    let part_of = metadata.labels.and_then(|mut all| all.remove_entry(PART_OF.0));
+    service.metadata = ObjectMeta {
+        name: metadata.name,
+        namespace: metadata.namespace,
+        resource_version: metadata.resource_version,
+        uid: metadata.uid,
+        labels: part_of
+            .filter(|(_, value)| value == PART_OF.1)
+            .map(|label| [label].into()),
+        ..ObjectMeta::default()
+    };
+    service.status = None;
+    service.spec = service.spec.take().map(|spec| ServiceSpec {
+        selector: spec.selector,
+        type_: spec.type_,
+        cluster_ip: spec.cluster_ip,
+        publish_not_ready_addresses: spec.publish_not_ready_addresses,
+        external_traffic_policy: spec.external_traffic_policy,
+        internal_traffic_policy: spec.internal_traffic_policy,
+        ..ServiceSpec::default()
+    });
 }
 
 fn trim_namespace(namespace: &mut Namespace) {

@@ -3,6 +3,7 @@
 //! A *request* is an EvictionRequest, and a *hook* is an EvictionHook. The *bridge* is our eviction webhook. A *surge* starts a
 //! pod's replacement before its eviction. A *task* is a pod that is not a serving replica, such as a Job's pod.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,13 @@ use drydock_drain::history::{
 use drydock_drain::node_drain::drainers::UNKNOWN;
 use drydock_drain::node_drain::{drainer_of, is_being_drained};
 use drydock_drain::pods::is_application_interceptor;
+use drydock_machinery::names::AllowedNames;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
 use super::drained_nodes::ChangeTime;
+use super::interceptors::Intercepted;
 use crate::cache::hooks::selects;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
@@ -37,12 +40,16 @@ pub(super) fn is_own(pod: &Pod, own_namespace: &str) -> bool {
 /// Whether the history records the pod. It omits DaemonSet and static pods, which belong to their node, the pods of hooks' Jobs,
 /// and Drydock's own pods, whose absence shows up in the outcomes of other pods instead.
 pub(super) fn is_recorded(pod: &Pod, own_namespace: &str) -> bool {
-    let is_of_hook = pod.spec.can_finish && pod.labels().contains_key(evictionhook::NAME_LABEL);
-    !(pod.is_daemon_set_pod() || pod.is_mirror() || is_own(pod, own_namespace) || is_of_hook)
+    !(pod.is_daemon_set_pod() || pod.is_mirror() || is_of_drydock(pod, own_namespace))
 }
 
-/// Whether the pod is a serving replica of a workload. The history does not look at Services. So a pod that can run to completion
-/// counts as serving only if its first container has a readiness probe.
+/// Whether the pod is Drydock's own, or runs a hook's Job. The history records any other pod that takes a Service's last endpoint.
+pub(super) fn is_of_drydock(pod: &Pod, own_namespace: &str) -> bool {
+    is_own(pod, own_namespace) || (pod.spec.can_finish && pod.labels().contains_key(evictionhook::NAME_LABEL))
+}
+
+/// Whether the pod is a serving replica of a workload. A pod that can run to completion counts only if its first
+/// container has a readiness probe.
 pub(super) fn is_replica(pod: &Pod) -> bool {
     history::is_replica(&pod.metadata, pod.spec.can_finish, pod.spec.is_probed)
 }
@@ -106,13 +113,19 @@ pub(super) struct LeavingPod {
     pub(super) has_ended: bool,
     /// Whether the pod has run to completion, or is a task that has failed by itself on a working node.
     pub(super) has_finished: bool,
-    /// Whether the pod has only become unready, and stays on its node.
+    /// Whether the pod has only stopped serving, and stays on its node.
     pub(super) stays: bool,
+    /// Whether the pod is still ready, so that it has left a Service by a change of its labels.
+    pub(super) is_relabeled: bool,
+    /// Whether the history would ignore the change but for its `services`, as it does for a DaemonSet's pod.
+    pub(super) is_only_endpoint: bool,
     /// Whether only a relist has shown the change, so that the pod has left at an unknown time before `at`.
     pub(super) is_from_relist: bool,
     pub(super) is_preempted: bool,
     pub(super) was_server_unavailable: bool,
     pub(super) impact: WorkloadImpact,
+    /// The Services that have lost their last ready endpoint.
+    pub(super) services: BTreeSet<String>,
 }
 
 impl LeavingPod {
@@ -128,7 +141,7 @@ impl LeavingPod {
     pub(super) fn departure(
         &self,
         stores: &Stores,
-        replicas: &WorkloadLookup,
+        (replicas, allowed): (&WorkloadLookup, &AllowedNames),
         last_seen: Option<&Arc<Node>>,
         is_alone: bool,
     ) -> Option<PodDeparture> {
@@ -167,13 +180,14 @@ impl LeavingPod {
             was_running: !self.pod.is_pending()
                 && (!self.is_from_relist || !is_task || self.is_evicted || self.was_stopped),
             impact: self.impact,
+            services: self.services.clone(),
             outcome: if self.has_finished {
                 PodOutcome::default()
             } else if self.is_from_relist {
                 // Do not use the request: after a relist it shows its present state, not what had been done when the pod left.
                 self.admit_reason.unwrap_or_default().into()
             } else {
-                self.pod_outcome(stores, replicas)
+                self.pod_outcome(stores, replicas, allowed)
             },
         })
     }
@@ -188,19 +202,44 @@ impl LeavingPod {
         })
     }
 
-    fn pod_outcome(&self, stores: &Stores, replicas: &WorkloadLookup) -> PodOutcome {
+    /// The details for a pod whose hooks and interceptors have not been run; `None` if it has none.
+    fn skipped_hook(&self, stores: &Stores, allowed: &AllowedNames) -> Option<PodOutcome> {
+        let skipped = |is_interceptor, message: &str| PodOutcome {
+            hook: HookResult::NotRun,
+            is_interceptor,
+            message: message.to_owned(),
+            ..PodOutcome::default()
+        };
+        if self.hooks(stores).next().is_some() {
+            return Some(skipped(false, ""));
+        }
+        // A working bridge has evaluated the conditions, and would have made a request if they held.
+        let is_unevaluated = || {
+            use Outcome::{BridgeFailed, ServerUnavailable, Unprotected};
+            self.bypass(stores).is_some()
+                || matches!(
+                    self.admit_reason,
+                    Some(BridgeFailed | ServerUnavailable | Unprotected)
+                )
+        };
+        match Intercepted::of(stores, allowed, &self.pod) {
+            Intercepted::Yes => Some(skipped(true, "")),
+            Intercepted::Perhaps if is_unevaluated() => Some(skipped(
+                true,
+                "An EvictionInterceptor selects the pod. Whether its conditions held is not known.",
+            )),
+            Intercepted::Perhaps | Intercepted::No => None,
+        }
+    }
+
+    fn pod_outcome(&self, stores: &Stores, replicas: &WorkloadLookup, allowed: &AllowedNames) -> PodOutcome {
         let requested = self.request.as_ref();
         let requested = requested.map(|one| stores.outcomes.of_request(one, Some(&self.pod), self.at));
-        let has_hook = || self.hooks(stores).next().is_some();
         let Some(mut result) = requested else {
-            let has_hook = has_hook();
+            let skipped = self.skipped_hook(stores, allowed);
             return PodOutcome {
-                hook: if has_hook {
-                    HookResult::NotRun
-                } else {
-                    HookResult::None
-                },
-                ..self.outcome_without_request(stores, replicas, has_hook).into()
+                outcome: self.outcome_without_request(stores, replicas, skipped.is_some()),
+                ..skipped.unwrap_or_default()
             };
         };
         if result.outcome == Outcome::Bypassed {
@@ -220,9 +259,16 @@ impl LeavingPod {
         if matches!(result.outcome, Outcome::NoInterceptors | Outcome::NotEligible) {
             result.outcome = self.without_opt_in(replicas).unwrap_or(result.outcome);
         }
-        // Report the pod's hook as not run: a request that has hit its deadline may have ended before it listed any interceptor.
-        if result.outcome == Outcome::Deadline && result.hook == HookResult::None && has_hook() {
-            result.hook = HookResult::NotRun;
+        // The pod may have left, or its request may have hit its deadline, before the request listed any interceptor.
+        let is_unlisted = self.request.as_ref().is_some_and(|request| {
+            let mut statuses = request.status.iter();
+            !request.is_finished() && statuses.all(|status| status.target_interceptors.is_empty())
+        });
+        if (result.outcome == Outcome::Deadline || is_unlisted)
+            && result.hook == HookResult::None
+            && let Some(skipped) = self.skipped_hook(stores, allowed)
+        {
+            (result.hook, result.is_interceptor) = (skipped.hook, skipped.is_interceptor);
         }
         result
     }

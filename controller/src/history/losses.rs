@@ -1,7 +1,7 @@
 //! Describes *indirect losses* for the history of drains, and finds the drains that may be to blame.
 //!
-//! An indirect loss is a pod that was preempted, or a workload's last ready pod that stopped serving. A pod that left its node as
-//! part of that node's drain is recorded as a departure instead.
+//! An indirect loss is a pod that was preempted, or the last ready pod of a workload or Service that stopped serving. A pod that
+//! left its node as part of that node's drain is recorded as a departure instead.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
@@ -81,7 +81,8 @@ impl ClusterSnapshot<'_> {
     fn loss<'p>(&self, leaving: &LeavingPod, scan: impl Fn() -> &'p PodScan) -> Option<IndirectLoss> {
         let (pod, impact) = (&leaving.pod, leaving.impact);
         let is_preempted = leaving.is_preempted && !leaving.stays && !pod.is_pending();
-        if leaving.has_finished || leaving.is_from_relist || (impact.down_since.is_none() && !is_preempted) {
+        let is_outage = impact.down_since.is_some() || !leaving.services.is_empty();
+        if leaving.has_finished || leaving.is_from_relist || !(is_outage || is_preempted) {
             return None;
         }
         let name = pod.spec.node_name.clone()?;
@@ -147,10 +148,12 @@ impl ClusterSnapshot<'_> {
             regarding: WorkloadRef::reference(&pod.metadata),
             is_task: !is_replica(pod),
             impact,
+            services: leaving.services.clone(),
             outcome: match () {
                 () if is_preempted => Outcome::Preempted,
                 () if is_node_down => Outcome::NodeDown,
                 () if !leaving.stays => Outcome::Removed,
+                () if leaving.is_relabeled => Outcome::Relabeled,
                 () if has_begun_hand_over(self.stores, pod) => Outcome::HandingOver,
                 () => Outcome::Unready,
             },

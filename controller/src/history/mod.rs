@@ -1,20 +1,23 @@
 //! Records what drains did to workloads, in the `ConfigMap` that [`drydock_drain::history`] describes.
 //!
 //! ```text
-//! pods, nodes ──▶ observer (every replica) ──▶ recorder (holder of its Lease) ──▶ ConfigMap, Events
+//! pods, nodes, Services ──▶ observer (every replica) ──▶ recorder (holder of its Lease) ──▶ ConfigMap, Events, metrics
 //! ```
 //!
 //! The history must report outages of drydock-apiserver, but the controller has no leader during a long outage. So the recorder
-//! has a separate Lease, and needs only pods and nodes. Every replica keeps its observations of the last two minutes, so that a
+//! has a separate Lease, and needs only kube-apiserver. Every replica keeps its observations of the last two minutes, so that a
 //! change of the Lease's holder leaves no gap. No drain waits for the recorder.
 
 mod config_map;
 mod drained_nodes;
+mod interceptors;
 mod leaving;
 mod losses;
+mod metrics;
 mod observer;
 mod owners;
 mod recorder;
+mod services;
 #[cfg(test)]
 mod tests;
 

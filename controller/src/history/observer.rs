@@ -1,4 +1,4 @@
-//! Observes pods and nodes for the history of drains, and tracks the period for which its observations are complete.
+//! Observes pods, nodes and Services for the history of drains, and tracks the period for which its observations are complete.
 //!
 //! Every controller replica runs an observer. Only the *recorder*, the replica that holds the recorder's Lease, writes the
 //! observations to the history. A *gap* is a period whose observations may be incomplete. A *request* is an EvictionRequest, and
@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::history::{
-    AvailabilityTracker, DrainedNode, LivePod, NodeDrainProgress, NodeOccupancy, PodObservation, PodOnNode,
-    WorkloadRef,
+    AvailabilityTracker, DrainedNode, EndpointTracker, LivePod, NodeDrainProgress, NodeOccupancy,
+    PodObservation, PodOnNode, RecentHooks, WorkloadRef,
 };
 use drydock_drain::node_drain::is_being_drained;
 use drydock_drain::preemption::Preemption;
+use drydock_machinery::names::AllowedNames;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Resource, ResourceExt as _};
@@ -25,6 +26,7 @@ use super::leaving::{
     request_of, serves_only_its_node,
 };
 use super::losses::ClusterSnapshot;
+use super::{metrics, services};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
@@ -51,6 +53,8 @@ pub(super) const CAPACITY: usize = 8192;
 #[derive(Debug, Default)]
 pub(super) struct ObserverState {
     pub(super) availability: AvailabilityTracker,
+    pub(super) endpoints: EndpointTracker,
+    pub(super) hooks: RecentHooks,
     pub(super) occupancy: NodeOccupancy,
     drained_nodes: DrainedNodes,
     /// The latest departure of one of Drydock's own pods from a drained node: that node, and the time.
@@ -109,13 +113,22 @@ impl ObserverState {
             !pod.is_terminating() && pod.ready_since().is_some_and(|at| at <= self.complete_until)
         });
         let served: HashSet<_> = pods.iter().map(|pod| WorkloadRef::of(&pod.metadata)).collect();
-        for LeavingPod { pod, impact, .. } in self.leaving.iter_mut().filter(|one| one.is_from_relist) {
+        for LeavingPod {
+            pod,
+            impact,
+            services,
+            ..
+        } in self.leaving.iter_mut().filter(|one| one.is_from_relist)
+        {
+            services.retain(|name| self.endpoints.is_down(pod.namespace(), name));
             let workload = WorkloadRef::of(&pod.metadata);
             impact
                 .down_since
                 .take_if(|_| self.availability.of(&workload).ready > 0);
             impact.is_served = served.contains(&workload);
         }
+        self.leaving
+            .retain(|one| !one.is_only_endpoint || !one.services.is_empty());
     }
 
     /// The resource version of the change that is being handled. A change from a relist is only known to be later than the last
@@ -143,6 +156,7 @@ pub(super) struct Observer {
     pub(super) namespace: String,
     pub(super) store_id: Arc<StoreId>,
     replicas: Arc<WorkloadLookup>,
+    allowed_names: AllowedNames,
     /// Tells for how long the controller has had no leader. While no replica can hold the leader's Lease, the recorder's Lease
     /// may be vacant too.
     fence: Arc<LeaseFence>,
@@ -169,10 +183,17 @@ impl Observer {
             namespace,
             store_id: Arc::clone(&registry.store_id),
             replicas: registry.shared(),
+            allowed_names: registry.allowed_names.clone(),
             fence: Arc::clone(&registry.fence),
             seen: Mutex::default(),
         });
+        metrics::expose(&this.context.metrics);
         let informers = &mut registry.informers;
+        let own = Arc::clone(&this);
+        informers.services.add_handler(move |change| {
+            let Context { stores, clock, .. } = &*own.context;
+            services::on_service(&mut own.state().endpoints, stores, change, clock.now());
+        });
         let own = Arc::clone(&this);
         informers
             .pods
@@ -205,7 +226,12 @@ impl Observer {
     /// Why this replica cannot record.
     pub(super) fn why_cannot_record(&self) -> Option<String> {
         let stores = &self.context.stores;
-        stores.pods.unavailable().or_else(|| stores.nodes.unavailable())
+        // Wait for the first list of Services only while it goes well. A history without them is better than none.
+        let services = &stores.services;
+        let is_listing =
+            !services.is_synced() && services.failure().is_none() && services.state().stall().is_none();
+        let essential = stores.pods.unavailable().or_else(|| stores.nodes.unavailable());
+        essential.or_else(|| services.unavailable().filter(|_| is_listing))
     }
 
     /// The names of all EvictionHooks and EvictionInterceptors; `None` until both caches are synced.
@@ -270,6 +296,11 @@ impl Observer {
 
     fn on_request(&self, change: &Change<EvictionRequest>) {
         let Context { stores, clock, .. } = &*self.context;
+        if let Some(latest) = change.latest() {
+            self.state()
+                .hooks
+                .observe(latest, change.new.is_none(), clock.now());
+        }
         let Some(old) = &change.old else { return };
         match change
             .new
@@ -357,7 +388,15 @@ impl Observer {
         let impact = state
             .availability
             .observe((self.member(old), self.member(new)), is_disrupted, now);
+        let services = services::on_pod(&mut state.endpoints, stores, &self.namespace, change, now);
         let Some(pod) = old else { return };
+        let is_only_endpoint = impact.is_none() && !services.is_empty();
+        let of_endpoint = || {
+            state
+                .availability
+                .without_outage(&WorkloadRef::of(&pod.metadata), now)
+        };
+        let impact = impact.or_else(|| is_only_endpoint.then(of_endpoint));
         let last = new.filter(|new| new.uid() == pod.uid());
         let is_deleted = last.is_none_or(|last| last.is_terminating());
         if is_deleted
@@ -403,8 +442,11 @@ impl Observer {
             has_ended,
             has_finished,
             stays,
+            is_relabeled: stays && last.is_some_and(|last| last.is_ready()),
+            is_only_endpoint,
             was_server_unavailable: is_server_unavailable(stores),
             impact,
+            services,
             pod: Arc::clone(pod),
         });
     }
@@ -439,7 +481,8 @@ impl Observer {
                 dismissed.push((name.to_owned(), leaving.moment()));
             }
             let is_alone = removals.get(&leaving.pod.spec.node_name) == Some(&1);
-            let departure = leaving.departure(stores, &self.replicas, draining, is_alone);
+            let departure =
+                leaving.departure(stores, (&self.replicas, &self.allowed_names), draining, is_alone);
             let departure = departure.map(PodObservation::Departure);
             state
                 .observations
@@ -474,6 +517,7 @@ impl Observer {
         }
         state.drained_nodes.expire(now);
         state.occupancy.expire(now);
+        state.hooks.expire(now);
         self.interpret(&mut state, until, now);
         while let Some(oldest) = state.observations.front().map(PodObservation::at)
             && (state.observations.len() > CAPACITY

@@ -1,5 +1,4 @@
-//! Reads a workload's scale subresource for the history of drains. A failed read is tolerated: the history needs only pods and
-//! nodes.
+//! Reads a workload's scale subresource for the history of drains. A failed read is tolerated.
 
 use drydock_connect::objects::Api;
 use drydock_drain::history::{WantsReplicas, WorkloadRef};

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::config_map::{Error, HistoryConfigMap};
 use super::observer::{CAPACITY, Observer, TICK};
-use super::owners;
+use super::{metrics, owners};
 use crate::runtime::events::{EventContent, node_reference};
 use crate::runtime::lease_fence::LeaseFence;
 
@@ -168,6 +168,9 @@ impl<'a> Recorder<'a> {
         self.check_empty_workloads(empty).await;
         self.publish_harm_events().await;
         let now = self.now();
+        for increment in self.history.take_outage_increments(now) {
+            metrics::count(&self.observer.context.metrics, increment);
+        }
         if !self.has_changed && now.duration_since(self.checked).abs() >= CHECK_INTERVAL {
             (self.checked, self.has_changed) = (now, self.config_map.is_modified().await);
         }
@@ -227,8 +230,19 @@ impl<'a> Recorder<'a> {
                 (self.has_changed, self.unsaved_since) = (true, now);
             }
         }
-        let (has_changed, empty) = self.history.end_recovered_outages(&state.availability);
+        let (has_changed, mut empty) = self.history.end_recovered_outages(&state.availability);
         self.has_changed |= has_changed;
+        let services = &self.observer.context.stores.services;
+        self.has_changed |= self
+            .history
+            .observe_services(services.unavailable().is_none(), now);
+        // Until the Services are listed, each would count as deleted.
+        if services.is_synced() {
+            let trackers = (&state.endpoints, &state.availability, &state.hooks);
+            let (has_changed, more) = self.history.settle_service_gaps(trackers, now);
+            self.has_changed |= has_changed;
+            empty.extend(more);
+        }
         empty
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the drain history. They deliver watch events to controller replicas that share one `ConfigMap`.
 
 mod operators;
+mod services;
 mod skipped_surge;
 mod store_loss;
 
@@ -80,6 +81,7 @@ impl World {
             .nodes
             .deliver(Event::InitApply(typed(json!({"metadata": {"name": "one"}}))));
         informers.nodes.deliver(Event::InitDone);
+        informers.services.deliver(Event::InitDone);
         for name in pods {
             informers
                 .pods

@@ -1,7 +1,7 @@
 //! Tracks how many pods of each workload are ready, so that the drain history can tell when a workload was *down*: without a
 //! ready pod. Each pod change takes constant time, and only hashes of names are kept.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 
 use jiff::{SignedDuration, Timestamp};
@@ -65,6 +65,16 @@ pub struct WorkloadImpact {
     pub unstable_since: Timestamp,
 }
 
+impl WorkloadImpact {
+    /// Sorts the Services that went down with this loss into a harm's `services` and `awaited_services`.
+    pub(super) fn split(self, services: BTreeSet<String>) -> (BTreeSet<String>, BTreeSet<String>) {
+        match self.down_since {
+            Some(_) => (BTreeSet::new(), services),
+            None => (services, BTreeSet::new()),
+        }
+    }
+}
+
 /// The availability of all workloads.
 #[derive(Debug, Default)]
 pub struct AvailabilityTracker {
@@ -81,6 +91,19 @@ impl AvailabilityTracker {
         let names = (&*workload.namespace, &*workload.kind, &*workload.name);
         let found = self.workloads.get(&self.hasher.hash_one(names));
         found.copied().unwrap_or_default()
+    }
+
+    /// The impact of a loss that leaves the workload up, or whose pod is not tracked here.
+    #[must_use]
+    pub fn without_outage(&self, workload: &WorkloadRef, now: Timestamp) -> WorkloadImpact {
+        let mut own = self.of(workload);
+        own.begin_change(now);
+        WorkloadImpact {
+            down_since: None,
+            up_since: own.up_since,
+            is_served: own.ready > 0,
+            unstable_since: own.unstable_since,
+        }
     }
 
     fn key(&self, pod: LivePod<'_>) -> Option<u64> {

@@ -3,7 +3,7 @@
 //! A *harm* is the history's entry for a workload that suffered in a drain. A *task* is a pod that runs to completion, unlike a
 //! replica of a service. The *drainer* is the program that drains the node, and a *hook* is an EvictionHook.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use drydock_machinery::excerpt;
 use jiff::{SignedDuration, Timestamp};
@@ -69,6 +69,8 @@ pub struct PodDeparture {
     pub was_running: bool,
     /// What the departure means for the workload's availability.
     pub impact: WorkloadImpact,
+    /// The Services that have lost their last ready endpoint.
+    pub services: BTreeSet<String>,
     /// How the pod left.
     pub outcome: PodOutcome,
 }
@@ -100,7 +102,9 @@ impl PodDeparture {
             // Do not attribute the deletion to the owner in a drain by kubectl, which deletes pods itself with
             // `--disable-eviction`.
             let is_by_owner = may_be_done && self.drained_node.drainer != "kubectl";
-            let effect = if hook == HookResult::Completed {
+            let effect = if !self.services.is_empty() {
+                WorkloadEffect::Down
+            } else if hook == HookResult::Completed {
                 WorkloadEffect::HandedOver
             } else {
                 WorkloadEffect::Interrupted
@@ -108,6 +112,7 @@ impl PodDeparture {
             return (self.was_running && !is_by_owner).then_some(effect);
         }
         match (outcome, hook) {
+            _ if !self.services.is_empty() => Some(WorkloadEffect::Down),
             (_, HookResult::Failed) => Some(WorkloadEffect::Interrupted),
             _ if !self.impact.is_served || !self.was_running => None,
             _ if hook.was_not_honored() => Some(WorkloadEffect::Interrupted),
@@ -291,7 +296,7 @@ impl History {
             .map(|at| departure.drained_node.drain_start(at));
         drain.started = requested.map_or(drain.started, |at| at.min(drain.started));
         let Some(effect) = effect else { return };
-        if departure.has_operator && !departure.is_task && effect != WorkloadEffect::Down {
+        if departure.has_operator && !departure.is_task && departure.impact.down_since.is_none() {
             drain.operated.insert(departure.workload.to_string());
         }
         if !effect.is_harm() {
@@ -325,23 +330,29 @@ impl History {
             return;
         }
         let has_event = effect != WorkloadEffect::Interrupted || has_lost_hook;
+        let (services, awaited_services) = departure.impact.split(departure.services);
         drain.harms.push(Harm {
             workload: departure.workload,
             pod: departure.pod,
             effect,
+            services,
+            awaited_services,
             since: departure.impact.down_since.unwrap_or(departure.at),
             until: None,
             pod_outcome: departure.outcome,
             is_task: departure.is_task,
             is_evicted: departure.is_evicted,
             is_unconfirmed: is_down,
+            is_metering: is_down,
+            metered_seconds: None,
             regarding: has_event.then(|| Box::new(departure.regarding)),
         });
     }
 
+    /// The outages of the workloads that still have no ready pod.
     fn ongoing(&mut self) -> impl Iterator<Item = &mut Harm> {
         let harms = self.drains.iter_mut().flat_map(|drain| &mut drain.harms);
-        harms.filter(|harm| harm.is_ongoing())
+        harms.filter(|harm| harm.is_ongoing() && harm.services.is_empty())
     }
 
     /// Ends the outages of the workloads that are up again. Returns whether anything has changed, and the workloads that are
@@ -398,7 +409,10 @@ impl History {
                     }
                 };
                 has_changed |= is_removed;
-                harm.until = is_removed.then_some(now);
+                if is_removed {
+                    harm.until = Some(now);
+                    harm.awaited_services.clear();
+                }
                 !(is_removed && harm.is_unconfirmed)
             });
         }

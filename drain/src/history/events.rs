@@ -44,6 +44,7 @@ pub struct HarmEvent {
 impl HarmEvent {
     fn new(regarding: ObjectReference, harm: Harm, drain: &DrainRecord) -> Self {
         let (reason, consequence) = match harm.effect {
+            WorkloadEffect::Down if !harm.services.is_empty() => ("DownInDrain", ""),
             WorkloadEffect::Down => ("DownInDrain", ", and the workload had no ready pod"),
             WorkloadEffect::Interrupted => ("HookLostInDrain", ""),
             _ => ("SurgeLostInDrain", ""),

@@ -45,6 +45,7 @@ impl History {
         self.gaps.retain(|gap| is_recent(gap.until));
         self.cuts.namespaces.retain(|_, at| is_recent(*at));
         self.cuts.drains_until.take_if(|at| !is_recent(*at));
+        self.lacked_services_until.take_if(|at| !is_recent(*at));
         self.inventory.loss.take_if(|loss| !is_recent(loss.at));
         self.cut_drains(self.drains.len().saturating_sub(MAX_DRAINS));
         let is_old = |harm: &Harm| now.duration_since(harm.active_until(now)) > DEFAULT_PERIOD;

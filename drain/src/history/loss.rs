@@ -4,6 +4,8 @@
 //! An affected workload's outages are recorded whatever their cause, until the drain is over and the workload has become
 //! [stable](STABLE_AFTER).
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 
@@ -31,8 +33,8 @@ pub struct AffectedWorkload {
     pub unstable_since: Timestamp,
 }
 
-/// The loss of a pod other than by leaving a drained node. Either the pod was preempted, or it was its workload's last ready pod
-/// and has stopped serving.
+/// The loss of a pod other than by leaving a drained node. Either the pod was preempted, or it was the last ready pod of its
+/// workload or of a Service, and has stopped serving.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct IndirectLoss {
     /// When the pod was lost.
@@ -51,6 +53,8 @@ pub struct IndirectLoss {
     pub is_task: bool,
     /// What the loss means for the workload's availability.
     pub impact: WorkloadImpact,
+    /// The Services that have lost their last ready endpoint.
+    pub services: BTreeSet<String>,
     /// Why the pod was lost.
     pub outcome: Outcome,
     /// The workloads whose pods may have preempted this pod.
@@ -89,6 +93,7 @@ impl History {
         let is_by_replacement = affected.workload != loss.victim.workload;
         let effect = match loss.impact.down_since {
             Some(_) => WorkloadEffect::Down,
+            None if !loss.services.is_empty() => WorkloadEffect::Down,
             None if !is_by_replacement => return false,
             None if loss.is_task => WorkloadEffect::Interrupted,
             None if loss.impact.is_served => WorkloadEffect::Degraded,
@@ -107,10 +112,13 @@ impl History {
             None => index.and_then(|index| self.drains.get_mut(index)),
         };
         let Some(drain) = drain else { return false };
+        let (services, awaited_services) = loss.impact.split(loss.services);
         let harm = Harm {
             workload: loss.victim.workload.clone(),
             pod: loss.pod,
             effect,
+            services,
+            awaited_services,
             since: loss.impact.down_since.unwrap_or(loss.at),
             until: None,
             pod_outcome: PodOutcome {
@@ -120,6 +128,8 @@ impl History {
             is_task: loss.is_task,
             is_evicted: false,
             is_unconfirmed: effect == WorkloadEffect::Down,
+            is_metering: effect == WorkloadEffect::Down,
+            metered_seconds: None,
             regarding: (effect == WorkloadEffect::Down).then(|| Box::new(loss.regarding)),
         };
         drain.add_indirect(harm, loss.impact)
@@ -141,7 +151,9 @@ impl Harm {
 
 impl DrainRecord {
     fn add_indirect(&mut self, mut harm: Harm, impact: WorkloadImpact) -> bool {
-        let is_alike = |other: &Harm| other.workload == harm.workload && other.effect == harm.effect;
+        let is_alike = |other: &Harm| {
+            other.workload == harm.workload && other.effect == harm.effect && other.services == harm.services
+        };
         let is_known =
             |other: &Harm| other.effect != WorkloadEffect::Down || other.is_outage_of(&harm.pod, impact);
         if self.harms.iter().any(|other| is_alike(other) && is_known(other)) {

@@ -30,6 +30,12 @@ macro_rules! outcomes {
             /// Every outcome.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
+            /// The outcome's name, as the history and the report spell it.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$name => stringify!($name),)* }
+            }
+
             /// The values of the labels `outcome` and `cause` in the bridge's metric. Several outcomes may have the same values.
             #[must_use]
             pub const fn labels(self) -> (&'static str, &'static str) {
@@ -81,6 +87,7 @@ outcomes! {
     Preempted: UNKNOWN, "its pod was preempted";
     Unready: UNKNOWN, "its pod stopped being ready";
     HandingOver: UNKNOWN, "its pod stopped being ready during its hook";
+    Relabeled: UNKNOWN, "the labels of its pod changed";
     NodeDown: UNKNOWN, "the node of its pod stopped being ready";
     Removed: UNKNOWN, "its pod on another node was removed";
     #[default]
@@ -94,7 +101,12 @@ impl Outcome {
     pub const fn is_indirect(self) -> bool {
         matches!(
             self,
-            Self::Preempted | Self::Unready | Self::HandingOver | Self::NodeDown | Self::Removed
+            Self::Preempted
+                | Self::Unready
+                | Self::HandingOver
+                | Self::Relabeled
+                | Self::NodeDown
+                | Self::Removed
         )
     }
 

@@ -37,6 +37,12 @@ pub struct History {
     /// The periods whose record may be incomplete, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<RecordingGap>,
+    /// Whether the controller cannot watch Services, and so misses their outages.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lacks_services: bool,
+    /// When the last period ended in which it could not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacked_services_until: Option<Timestamp>,
     /// The drains, in the order in which they were first seen.
     #[serde(default)]
     pub drains: Vec<DrainRecord>,
@@ -127,7 +133,7 @@ pub struct DrainRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WorkloadEffect {
-    /// The workload had no ready pod.
+    /// The workload had no ready pod, or one of its Services had no ready endpoint.
     Down,
     /// One of the pod's hooks did not complete. Also used if a task, or a pod without a controller, was stopped although no hook
     /// had completed for it.
@@ -167,6 +173,7 @@ pub struct WorkloadTally {
 /// The entry for a workload that suffered in a drain, for example by having no ready pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Harm {
     /// The workload.
     #[serde(flatten)]
@@ -175,6 +182,12 @@ pub struct Harm {
     pub pod: String,
     /// What the pod's loss did to the workload.
     pub effect: WorkloadEffect,
+    /// The Services that lost their last ready endpoint. Empty while the workload has no ready pod either.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub services: BTreeSet<String>,
+    /// Those Services while the workload has no ready pod. The outage goes on for the ones that its recovery leaves down.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaited_services: BTreeSet<String>,
     /// When the harm began.
     pub since: Timestamp,
     /// When a workload that was down had a ready pod again, or was removed.
@@ -189,10 +202,16 @@ pub struct Harm {
     /// Whether the pod left the drained node through the eviction API. False for a pod that was evicted from another node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_evicted: bool,
-    /// Whether the outage is still unconfirmed, because the workload may have been deleted or scaled to zero on purpose. Until
-    /// that is ruled out, the workload does not count as down.
+    /// Whether the outage is still unconfirmed, because the workload may have been deleted or scaled to zero on purpose, or a
+    /// hook may be handing its Service over to another pod. Until that is ruled out, the workload does not count as down.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unconfirmed: bool,
+    /// Whether this is an outage that the controller's metrics have not counted to its end.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_metering: bool,
+    /// How many of its seconds they have counted meanwhile. `None` if they have not counted the outage at all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metered_seconds: Option<u64>,
     /// The object to which the Event about this harm will refer. `None` if the harm gets no Event, or
     /// [`History::take_due_events`] has already handled the harm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -218,7 +237,18 @@ impl Harm {
         let limitation = self
             .workload
             .limitation(self.is_task, self.effect == WorkloadEffect::Down);
-        self.pod_outcome.cause(limitation.filter(|_| !self.is_indirect()))
+        let cause = self.pod_outcome.cause(limitation.filter(|_| !self.is_indirect()));
+        let names = self
+            .services
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ");
+        match self.services.len() {
+            0 => cause,
+            1 => format!("Service {names} lost its last endpoint; {cause}"),
+            _ => format!("Services {names} lost their last endpoint; {cause}"),
+        }
     }
 
     /// Whether the pod was lost in another way than by leaving the drained node, such as by preemption.
@@ -229,7 +259,7 @@ impl Harm {
 
     /// Whether this harm is the outage that `pod` began, and the workload has not been up since.
     pub(super) fn is_outage_of(&self, pod: &str, impact: WorkloadImpact) -> bool {
-        self.is_ongoing() && self.pod == pod && impact.up_since <= self.since
+        self.is_ongoing() && self.services.is_empty() && self.pod == pod && impact.up_since <= self.since
     }
 
     pub(super) fn end(&mut self, at: Timestamp) {

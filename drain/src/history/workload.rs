@@ -109,11 +109,17 @@ impl WorkloadRef {
         })
     }
 
+    /// Whether the controller can read the workload's subresource `scale`.
+    pub(super) fn has_scale(&self) -> bool {
+        matches!(self.kind.as_str(), "Deployment" | "StatefulSet" | "ReplicaSet")
+    }
+
     /// Why a workload of this type suffers when its pod leaves, as a phrase for the drain's report. `None` if the type explains
     /// nothing. `is_task` says whether the pod runs to completion, and `is_down` whether the workload had no ready pod.
     pub(super) fn limitation(&self, is_task: bool, is_down: bool) -> Option<&'static str> {
         match self.kind.as_str() {
             "StatefulSet" if is_down => Some("a StatefulSet's pod cannot be replaced before it stops"),
+            "DaemonSet" if is_down => Some("a DaemonSet's pod is not replaced on another node"),
             JOB => Some("the Job's pod was still running"),
             POD => Some("the pod has no controller, so nothing replaces it"),
             _ => is_task.then_some("the pod had not finished its work"),

@@ -183,7 +183,7 @@ fn server(objects: &Objects) -> Clients {
 /// Checks that the caches have every object, and that the test has objects for every cache.
 fn check_caches(stores: &Stores, objects: &Objects) {
     let registered = lock(&stores.registered);
-    let always: [&dyn Watch; 8] = [
+    let always: [&dyn Watch; 9] = [
         &stores.requests,
         &stores.maintenances,
         &stores.interceptors,
@@ -192,6 +192,7 @@ fn check_caches(stores: &Stores, objects: &Objects) {
         &stores.nodes,
         &stores.namespaces,
         &stores.budgets,
+        &stores.services,
     ];
     for watch in always.into_iter().chain(registered.iter().map(Arc::as_ref)) {
         for object in &objects[&*watch.resource()] {

@@ -14,7 +14,7 @@ use drydock_client::evictionrequest::{
 use drydock_connect::objects::{Api, is_placeholder};
 use drydock_drain::hooks::calls_or_runs_job;
 use drydock_machinery::interceptors::{
-    Declarations, declares_interceptors, is_misspelled_key, resolve_with_hooks,
+    Declarations, declares_interceptors, is_misspelled_key, resolve, resolve_with_hooks,
 };
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
@@ -200,10 +200,7 @@ impl InterceptorOrderer {
                     rules: rules.chain(hooks).collect(),
                     ..declarations(pod)
                 };
-                declared.keep_responders(|name| {
-                    let all = stores.interceptors.all();
-                    all.iter().any(|rule| rule.spec.interceptor_name == name)
-                });
+                declared.keep_responders(|name| is_registered(stores, name));
                 self.merge(pod, declared, &acting, allowed).map(|mut order| {
                     order.warnings.extend(warning);
                     order
@@ -281,6 +278,20 @@ pub fn names_any(pod: &Pod) -> bool {
     !declared.eviction_interceptors.is_empty()
         || !declared.eviction_responders.is_empty()
         || keys.any(|key| declares_interceptors(key) || is_misspelled_key(key))
+}
+
+/// The interceptors that the pod has by its spec and annotations alone.
+#[must_use]
+pub fn declared_names(stores: &Stores, allowed: &AllowedNames, pod: &Pod) -> Vec<String> {
+    let mut declared = declarations(pod);
+    declared.keep_responders(|name| is_registered(stores, name));
+    let interceptors = resolve(&declared, allowed).interceptors;
+    interceptors.into_iter().map(|one| one.name).collect()
+}
+
+fn is_registered(stores: &Stores, name: &str) -> bool {
+    let all = stores.interceptors.all();
+    all.iter().any(|rule| rule.spec.interceptor_name == name)
 }
 
 fn declarations(pod: &Pod) -> Declarations<'_> {

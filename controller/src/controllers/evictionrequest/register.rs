@@ -39,7 +39,7 @@ pub struct Flags {
     )]
     default_ttl_after_finished: GoDuration,
     /// Before a surged pod without a preStop hook is evicted, take it out of its Services for this long, at most 5s; 0
-    /// evicts the pod at once. The controller needs permission to list and watch Services, and to patch pods/status.
+    /// evicts the pod at once. The controller needs permission to patch pods/status.
     #[arg(
         long,
         env = "DRYDOCK_SURGE_UNREADY_DELAY",
@@ -128,7 +128,7 @@ impl Register for Flags {
         let options = Options {
             unready: (!delay.is_zero()).then(|| unready::UnreadySettings {
                 delay,
-                services: registry.watch().store(),
+                services: registry.context.stores.services.clone(),
             }),
             allowed: registry.allowed_names.clone(),
             default_ttl: self.default_ttl_after_finished.0,

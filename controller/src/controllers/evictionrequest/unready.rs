@@ -21,9 +21,9 @@ use drydock_connect::objects::Api;
 use drydock_drain::budgets::{self, PdbVerdict};
 use drydock_drain::surge::{Detachment, is_backend, lacks_pre_stop};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{self as core, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{self as core, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 
@@ -31,10 +31,8 @@ use super::act::RequestWriter;
 use super::budget::{Budget, KnownBudgets};
 use super::refusal::Refusal;
 use crate::cache::context::Context;
-use crate::cache::decoding::decode_parts;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::LEAVES_SERVICES;
-use crate::cache::stores::Cached;
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, Store};
 use crate::runtime::store_index::{Indexed, Term};
@@ -52,28 +50,6 @@ impl Indexed for Service {
         if let Some((key, value)) = selector.and_then(BTreeMap::last_key_value) {
             add(Term::Label(key, value));
         }
-    }
-}
-
-impl Cached for Service {
-    decode_parts!();
-
-    fn trim(&mut self) {
-        self.metadata = ObjectMeta {
-            name: self.metadata.name.take(),
-            namespace: self.metadata.namespace.take(),
-            resource_version: self.metadata.resource_version.take(),
-            uid: self.metadata.uid.take(),
-            ..ObjectMeta::default()
-        };
-        self.status = None;
-        self.spec = self.spec.take().map(|spec| ServiceSpec {
-            selector: spec.selector,
-            publish_not_ready_addresses: spec.publish_not_ready_addresses,
-            external_traffic_policy: spec.external_traffic_policy,
-            internal_traffic_policy: spec.internal_traffic_policy,
-            ..ServiceSpec::default()
-        });
     }
 }
 

@@ -10,9 +10,6 @@ metadata:
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
 - apiGroups: [""]
-  resources: [services]
-  verbs: [list, watch]
-- apiGroups: [""]
   resources: [pods/status]
   verbs: [patch]
 ---

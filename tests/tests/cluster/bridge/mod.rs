@@ -142,7 +142,7 @@ pub(crate) async fn evict_until_requested(scope: &Scope, pod: &str) -> Result<Re
 }
 
 /// A client that may read the metrics of the cluster's own controller.
-async fn scraper(cluster: &Cluster) -> Result<Caller> {
+pub(crate) async fn scraper(cluster: &Cluster) -> Result<Caller> {
     let bearer = format!("Bearer {}", token(cluster).await?);
     let controller = Caller::new(cluster.drydock.controller_client(None, Protocol::Http2)?);
     controller.with_header("authorization", &bearer)

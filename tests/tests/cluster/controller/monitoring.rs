@@ -44,6 +44,7 @@ fn panels() -> Result<Vec<(String, String)>> {
                 let expression = target["expr"].as_str().context("an expression")?;
                 let expression = expression
                     .replace("$__rate_interval", "30s")
+                    .replace("$__range", "1h")
                     .replace("$instance", ".*");
                 found.push((format!("{name}: {}", panel["title"]), expression));
             }

@@ -21,7 +21,7 @@ const UIDS: u16 = 0x4a51;
 const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Rights that the log of this host cannot show, and why they are granted. Written `VERB GROUP/RESOURCE`.
-const UNSEEN: [(&str, &str); 25] = [
+const UNSEEN: [(&str, &str); 26] = [
     (
         "patch policy/poddisruptionbudgets/status",
         "only before a hook's call or Job",
@@ -75,6 +75,7 @@ const UNSEEN: [(&str, &str); 25] = [
         "get coordination.k8s.io/evictionhooks",
         "before the pods of a deleted hook are released",
     ),
+    ("list /services", "hosts without streaming lists"),
     ("list /nodes", "hosts without streaming lists"),
     ("list /namespaces", "hosts without streaming lists"),
     (

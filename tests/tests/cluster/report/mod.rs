@@ -1,6 +1,7 @@
 //! The history of drains, from the pods to `kubectl drydock report`. The twin scenes compare it with their watch too.
 
 mod outages;
+mod services;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
