@@ -4,7 +4,7 @@
 //! the pod from its ReplicaSet, and the replacement pod that the ReplicaSet then creates. This module also builds the pods that
 //! would replace Drydock's own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
@@ -129,11 +129,12 @@ impl SurgeCandidate {
         format!("{}/{name}", self.kind.kind().to_lowercase())
     }
 
-    /// Whether the ReplicaSet belongs to this workload, and has a ready pod that a surge would replace.
+    /// Whether the ReplicaSet belongs to this workload, and has a pod that a surge would replace, or is replacing.
     #[must_use]
-    pub fn runs(&self, set: &PodOwner) -> bool {
+    pub fn runs(&self, set: &PodOwner, detached: &DetachedOwners) -> bool {
         let owner = pods::controller(&set.metadata).map(|owner| &owner.uid);
-        set.status.ready_replicas > 0 && owner == self.metadata.uid.as_ref()
+        (set.status.ready_replicas > 0 || detached.contains(&set.metadata))
+            && owner == self.metadata.uid.as_ref()
     }
 
     /// The name of the pod's ReplicaSet, if the pod is a ready replica of this workload, and is not being surged already.
@@ -145,6 +146,30 @@ impl SurgeCandidate {
             && !surge::has_detachment_metadata(&pod.metadata);
         let owner = pods::controller(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
         is_replica.then_some(owner.name.as_str())
+    }
+}
+
+/// The workloads and ReplicaSets from which a surge has detached a pod. Their status does not count that pod, although it runs.
+#[derive(Debug, Default)]
+pub struct DetachedOwners(BTreeSet<String>);
+
+impl DetachedOwners {
+    /// The owners of those of these pods that are detached.
+    #[must_use]
+    pub fn of(pods: &[ObjectMeta]) -> Self {
+        let uids = |pod| {
+            Some([
+                Detachment::of(pod)?.replica_set_uid,
+                pods::controller(pod)?.uid.clone(),
+            ])
+        };
+        Self(pods.iter().filter_map(uids).flatten().collect())
+    }
+
+    /// Whether this workload or ReplicaSet is one of them.
+    #[must_use]
+    pub fn contains(&self, owner: &ObjectMeta) -> bool {
+        owner.uid.as_ref().is_some_and(|uid| self.0.contains(uid))
     }
 }
 

@@ -15,7 +15,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::{self, Api};
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::pod_fields;
-use drydock_drain::rehearsal::{self, NO_UID, PodOwner, SurgeCandidate};
+use drydock_drain::rehearsal::{self, DetachedOwners, NO_UID, PodOwner, SurgeCandidate};
 use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -83,7 +83,7 @@ enum Job<'a> {
     OwnPod(&'a OwnPod),
     /// The EvictionRequest and the detach of one pod. The namespace comes with its workloads that would be surged.
     Namespace(&'a str, &'a [SurgeCandidate]),
-    Replacement(&'a SurgeCandidate),
+    Replacement(&'a SurgeCandidate, &'a DetachedOwners),
 }
 
 /// The dry runs that a job has sent.
@@ -165,7 +165,7 @@ fn untried(left: Vec<(Job<'_>, String)>) -> Vec<Untried> {
         let words = match job {
             Job::OwnPod(_) => ("Drydock's own pods in", "workload"),
             Job::Namespace(..) => ("the EvictionRequest and the detach in", "namespace"),
-            Job::Replacement(_) => ("the replacement pod of", "workload"),
+            Job::Replacement(..) => ("the replacement pod of", "workload"),
         };
         *counts.entry((words, why)).or_default() += 1;
     }
@@ -214,7 +214,12 @@ impl Rehearser<'_> {
         let mut jobs: Vec<_> = plan.own_pods.iter().map(Job::OwnPod).collect();
         let namespaces = plan.namespaces.iter().take(MAX_NAMESPACES);
         jobs.extend(namespaces.map(|(name, surged)| Job::Namespace(name, surged)));
-        jobs.extend(workloads.into_iter().take(MAX_WORKLOADS).map(Job::Replacement));
+        jobs.extend(
+            workloads
+                .into_iter()
+                .take(MAX_WORKLOADS)
+                .map(|one| Job::Replacement(one, &plan.detached)),
+        );
         let end = Instant::now() + TIME_LIMIT;
         let started = jobs.into_iter().enumerate();
         let started = started.map(async |(index, job)| (index, job, Box::pin(self.run_job(job, end)).await));
@@ -241,7 +246,7 @@ impl Rehearser<'_> {
         let account = match job {
             Job::OwnPod(pod) => self.pod_creators.get(pod.owner_kind),
             Job::Namespace(..) => Some(&self.controller),
-            Job::Replacement(_) => self.pod_creators.get("ReplicaSet"),
+            Job::Replacement(..) => self.pod_creators.get("ReplicaSet"),
         };
         let Some(client) = account.and_then(|account| account.client.as_ref()) else {
             let name = account.map_or("", |account| account.name.as_str());
@@ -256,9 +261,10 @@ impl Rehearser<'_> {
         let (attempts, read) = match job {
             Job::OwnPod(pod) => return Ok(Sent::OwnPod(own_pod(client, pod).await)),
             Job::Namespace(name, surged) => (Box::pin(self.namespace(client, name, surged)).await, "pods"),
-            Job::Replacement(workload) => {
-                (Box::pin(self.replacements(client, workload)).await, "ReplicaSets")
-            }
+            Job::Replacement(workload, detached) => (
+                Box::pin(self.replacements(client, workload, detached)).await,
+                "ReplicaSets",
+            ),
         };
         attempts.map(Sent::Surge).map_err(|error| {
             if error.is_forbidden() {
@@ -327,14 +333,20 @@ impl Rehearser<'_> {
         Ok(page.map_err(|error| Error::of_call(&error, false))?.items)
     }
 
-    /// Tries a replacement for each of the workload's ReplicaSets that has a ready pod.
-    async fn replacements(&self, client: &Client, workload: &SurgeCandidate) -> Read<Vec<DryRunAttempt>> {
+    /// Tries a replacement for each of the workload's ReplicaSets that has a ready or a detached pod.
+    async fn replacements(
+        &self,
+        client: &Client,
+        workload: &SurgeCandidate,
+        detached: &DetachedOwners,
+    ) -> Read<Vec<DryRunAttempt>> {
         let (namespace, selected) = (
             workload.namespace(),
             ListParams::default().labels(&workload.selector),
         );
-        let if_running =
-            |json: &str| serde_json::from_str::<PodOwner>(json).map(|set| workload.runs(&set).then_some(set));
+        let if_running = |json: &str| {
+            serde_json::from_str::<PodOwner>(json).map(|set| workload.runs(&set, detached).then_some(set))
+        };
         let sets = self
             .session
             .list_with::<ReplicaSet, _>(Some(namespace), &selected, if_running)
@@ -385,8 +397,8 @@ async fn detach(client: &Client, pod: &Pod, mut patch: Value) -> DryRunAttempt {
 
 /// Sends the dry run of an eviction, and returns it if a webhook could not be called for it.
 ///
-/// The pod does not exist, since operators act on the eviction of their pods, and so a denial proves nothing. The pod is not that of
-/// the bridge's probe either, whose reply could hide another webhook's error.
+/// The pod does not exist, since operators act on the eviction of their pods, and so a denial or an error proves nothing. The pod
+/// is not that of the bridge's probe either, whose reply could hide another webhook's error.
 async fn broken_eviction_webhook(client: &Client, namespace: &str) -> Option<DryRunAttempt> {
     let path = format!(
         "{}/{ABSENT_POD}/eviction?dryRun=All",

@@ -15,7 +15,7 @@ use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, Validating
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
 
-use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK};
+use super::broken_webhooks::{REPAIR_WEBHOOK, is_unreachable};
 use super::registration::ready;
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
 use crate::components;
@@ -193,7 +193,7 @@ fn probed(facts: &Facts) -> Finding {
         )),
         (Err(Error::Refused(cause)), _) => CHECK.warning(
             format!("The bridge could not be tested, because admission denied the dry run of an eviction. Cause: {cause}"),
-            if cause.starts_with(FAILED_CALL) {
+            if is_unreachable(cause) {
                 Fix::advice(REPAIR_WEBHOOK)
             } else {
                 Fix::advice(&format!(

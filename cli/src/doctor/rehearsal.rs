@@ -17,7 +17,7 @@ use drydock_machinery::excerpt::cut;
 use drydock_machinery::policy_expression::Quantity;
 use kube::core::Status;
 
-use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW};
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW, is_unreachable};
 use super::store::STORE;
 use super::{Check, Facts, Finding, Fix, bridge};
 use crate::error::is_webhook_denial;
@@ -188,9 +188,9 @@ impl DryRunOutcome {
         }
     }
 
-    /// Whether a webhook could not be called in time. That, unlike a denial, does not depend on the object.
+    /// Whether a webhook could not be reached in time. That, unlike its response, does not depend on the object.
     pub(crate) fn is_broken_webhook(&self) -> bool {
-        matches!(self, Self::Denied(cause) if cause.starts_with(FAILED_CALL) || cause.starts_with(TOO_SLOW))
+        matches!(self, Self::Denied(cause) if is_unreachable(cause) || cause.starts_with(TOO_SLOW))
     }
 }
 
@@ -473,7 +473,7 @@ fn warning(denial: &Denial<'_>, assumes_opt_in: bool) -> Finding {
 /// Chooses the advice from the text of a denial, because these admission errors have no machine-readable cause. Drydock's server,
 /// which admits EvictionRequests, uses the same wording as kube-apiserver.
 fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
-    let is_unreachable = cause.starts_with(FAILED_CALL);
+    let has_call_failed = cause.starts_with(FAILED_CALL);
     match step {
         SurgeWrite::Request if cause.starts_with(TOO_SLOW) => {
             "Drydock's server calls the admission webhooks that match EvictionRequests, and waits for one that it cannot reach \
@@ -486,14 +486,14 @@ fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
              list and watch the parameter's kind, with the label drydock.dev/aggregate-to-policy-params=true, which adds it \
              to the role drydock-apiserver-policy-params: see docs/reference/admission.md#parameters."
         }
-        SurgeWrite::Request if is_unreachable => {
+        SurgeWrite::Request if has_call_failed => {
             "Drydock's server calls this webhook itself, so the pods of drydock-apiserver must reach it too, like \
              kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
              API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
         }
         _ if cause.starts_with(TOO_SLOW) => SPEED_UP_WEBHOOKS,
         SurgeWrite::Eviction => REPAIR_WEBHOOK,
-        _ if is_unreachable => REPAIR_WEBHOOK,
+        _ if has_call_failed => REPAIR_WEBHOOK,
         SurgeWrite::Request => {
             "Let the service account drydock-controller create EvictionRequests: exempt that account, or the API group \
              coordination.k8s.io, from the policy or webhook that the cause names."

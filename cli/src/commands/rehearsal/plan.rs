@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::rehearsal::{self, PodOwner, SurgeCandidate, SurgeRules};
+use drydock_drain::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate, SurgeRules};
 use drydock_drain::surge::{self, ArgoRollout, SurgeMode};
 use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use drydock_drain::{pods, trim};
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 use kube::ResourceExt as _;
@@ -32,6 +32,7 @@ pub(super) struct Plan {
     /// Whether no workload would be surged, so that `namespaces` has those that would be after an opt-in.
     pub(super) assumes_opt_in: bool,
     pub(super) own_pods: Vec<OwnPod>,
+    pub(super) detached: DetachedOwners,
     /// What is missing from the plan, because a list has failed.
     pub(super) untried: Vec<Untried>,
 }
@@ -63,8 +64,15 @@ impl Plan {
         let mut note = |what: &str, error: &dyn std::fmt::Display| {
             untried.push(Untried::new(what, format!("a read failed: {error}")));
         };
+        let labeled = ListParams::default().labels(surge::DETACHED_KEY);
+        let detached = session
+            .list_trimmed(None, &labeled, |pod: Pod| Some(pod.metadata))
+            .await;
+        let detached =
+            detached.inspect_err(|error| note("the replacements of pods that are being surged", error));
+        let detached = DetachedOwners::of(&detached.unwrap_or_default());
         let (listed, rollouts, own_pods, agents) = tokio::join!(
-            Box::pin(list(session)),
+            Box::pin(list(session, &detached)),
             Box::pin(rollouts),
             Box::pin(own_pods(session, facts)),
             Box::pin(agent_pods(session, facts))
@@ -94,6 +102,7 @@ impl Plan {
             assumes_opt_in: lacks_opt_in && has_workloads(&namespaces),
             namespaces,
             own_pods: own_pods.into_iter().chain(agents).flatten().collect(),
+            detached,
             untried,
         }
     }
@@ -184,13 +193,14 @@ impl Listed {
 }
 
 /// Fails also if only PVCs or PDBs cannot be listed, since `doctor` must not warn about a pod that would never be surged.
-async fn list(session: &Session) -> Read<Listed> {
+async fn list(session: &Session, detached: &DetachedOwners) -> Read<Listed> {
     let all = ListParams::default();
     let listed = |one: Deployment| {
         Some(ListedDeployment {
             summary: WorkloadSummary::from(&one),
             candidate: SurgeCandidate::of_deployment(&one)?,
-            has_ready_pod: one.status.and_then(|status| status.ready_replicas) > Some(0),
+            has_ready_pod: detached.contains(&one.metadata)
+                || one.status.and_then(|status| status.ready_replicas) > Some(0),
         })
     };
     let (deployments, claims, budgets) = tokio::try_join!(

@@ -11,6 +11,9 @@ use crate::doctor::{SERVER, Status as Verdict, diagnose, text};
 use crate::mock;
 use crate::terminal::Colour;
 
+/// The namespace in which a surge has detached the only pod of each Deployment.
+const SURGING: &str = "surging";
+
 /// Given the path and the body of a call, returns its duration in seconds and the message of its denial, if any.
 type Admission = fn(&str, &Value) -> (u64, Option<&'static str>);
 
@@ -52,7 +55,7 @@ fn items(deployments: &[(String, String, usize)], uri: &http::Uri) -> Vec<Value>
                 json!({
                     "metadata": {"namespace": namespace, "name": name, "uid": name},
                     "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template},
-                    "status": {"readyReplicas": replicas},
+                    "status": {"readyReplicas": if namespace == SURGING { 0 } else { *replicas }},
                 })
             };
             deployments.iter().map(deployment).collect()
@@ -65,9 +68,27 @@ fn items(deployments: &[(String, String, usize)], uri: &http::Uri) -> Vec<Value>
                 let metadata = owned(namespace, &format!("{app}-{hash}"), ("Deployment", owner), app);
                 json!({"metadata": metadata, "status": {"readyReplicas": ready}})
             };
-            vec![set("old", app, 0), set("foreign", "other", 1), set("h", app, 1)]
+            vec![
+                set("old", app, 0),
+                set("foreign", "other", 1),
+                set("h", app, (*namespace != SURGING).into()),
+            ]
         }
-        (["pods", namespace], Some(app)) => {
+        (["pods", "v1"], _) => {
+            let detached = |(namespace, name, _): &(String, String, usize)| {
+                let set = format!("{name}-h");
+                let record = json!({"replicaSet": set, "replicaSetUid": set, "requestUid": "r", "time": "2026-01-01T00:00:00Z"});
+                let mut metadata = owned(namespace, "pod", ("Deployment", name), name);
+                metadata["annotations"] = json!({drydock_drain::surge::DETACHED_KEY: record.to_string()});
+                json!({"metadata": metadata})
+            };
+            deployments
+                .iter()
+                .filter(|one| one.0 == SURGING)
+                .map(detached)
+                .collect()
+        }
+        (["pods", namespace], Some(app)) if *namespace != SURGING => {
             let metadata = owned(namespace, "pod", ("ReplicaSet", &format!("{app}-h")), app);
             vec![
                 json!({"metadata": metadata, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}),
@@ -349,14 +370,50 @@ async fn a_write_of_the_controller_that_takes_too_long_is_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_eviction_webhook_is_a_warning_if_it_cannot_be_called_but_not_if_it_denies_an_absent_pod() {
-    const DEAD: &str = "Internal error occurred: failed calling webhook \"w.example.com\": no endpoints";
-    const DENIAL: &str = "admission webhook \"w.example.com\" denied the request: no such pod";
-    let cases: [(Admission, bool); 2] = [
-        (|path, _| (0, path.ends_with("/eviction").then_some(DEAD)), true),
-        (
-            |path, _| (0, path.ends_with("/eviction").then_some(DENIAL)),
+async fn an_eviction_webhook_is_a_warning_if_it_cannot_be_called_but_not_if_it_fails_for_an_absent_pod() {
+    macro_rules! case {
+        ($is_broken:literal, $($part:literal),+) => {
+            (|path, _| (0, path.ends_with("/eviction").then_some(concat!($($part),+))), $is_broken)
+        };
+    }
+    macro_rules! failed {
+        ($is_broken:literal, $why:literal) => {
+            case!(
+                $is_broken,
+                r#"Internal error occurred: failed calling webhook "w.example.com": "#,
+                $why
+            )
+        };
+    }
+    let cases: [(Admission, bool); 8] = [
+        failed!(
+            true,
+            r#"failed to call webhook: Post "https://w/": no endpoints available for service "w""#
+        ),
+        failed!(
+            true,
+            r#"failed to call webhook: Post "https://w/": context deadline exceeded"#
+        ),
+        failed!(
+            true,
+            "could not get REST client: unable to load root certificates"
+        ),
+        failed!(
             false,
+            r#"failed to call webhook: an error on the server ("no pod") has prevented the request"#
+        ),
+        failed!(
+            false,
+            "failed to call webhook: the server could not find the requested resource"
+        ),
+        failed!(false, r#"failed to call webhook: Post "https://w/": EOF"#),
+        failed!(
+            false,
+            "received invalid webhook response: webhook response was absent"
+        ),
+        case!(
+            false,
+            r#"admission webhook "w.example.com" denied the request: no such pod"#
         ),
     ];
     for (admission, is_broken) in cases {
@@ -397,4 +454,18 @@ async fn a_failed_list_is_not_taken_for_a_cluster_without_workloads() {
             "{text}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denied_replacement_is_still_found_while_its_surge_waits() {
+    let admission: Admission = |path, body| {
+        let is_replacement = path.contains(SURGING) && body["kind"] == "Pod";
+        (0, is_replacement.then_some("violates PodSecurity"))
+    };
+    let Printed { text, last_line, .. } = Cluster::new(&[SURGING], 1, admission).rehearse().await;
+    assert!(
+        text.contains("deployment/surging-0") && text.contains("PodSecurity"),
+        "{text}"
+    );
+    assert_ne!(last_line, "Drydock is healthy.");
 }

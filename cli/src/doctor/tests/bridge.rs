@@ -262,7 +262,8 @@ fn a_self_test_that_proves_nothing_is_a_warning_that_names_its_flag() {
 #[test]
 fn a_webhook_that_cannot_be_called_before_the_bridge_is_to_be_repaired() {
     let mut facts = protected();
-    let cause = "Internal error occurred: failed calling webhook \"w.example.com\": no endpoints";
+    let cause = "Internal error occurred: failed calling webhook \"w.example.com\": failed to call webhook: \
+        Post \"https://w.shop.svc:443/?timeout=10s\": no endpoints available for service \"w\"";
     facts.is_bridge_reached = Err(Error::Refused(cause.to_owned()));
     let report = format!("{:?}", diagnose(&facts));
     assert!(
