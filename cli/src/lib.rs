@@ -46,6 +46,7 @@ mod restored;
 mod rollout;
 mod same_cluster;
 mod selectors;
+mod standing;
 mod table;
 pub mod terminal;
 mod transport;

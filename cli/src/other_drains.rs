@@ -13,6 +13,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
 use crate::output::counted;
+use crate::progress::DrainBlocker;
+use crate::standing::Standing;
 use crate::terminal::printable;
 
 /// The pods that a drain would still have to remove, as `NAMESPACE/POD`, by node. DaemonSet pods and static pods do not count. A
@@ -27,16 +29,33 @@ pub(crate) fn is_under_way(node: &Node) -> bool {
             || node_drain::drainer_of(node).is_some_and(node_drain::Drainer::is_autoscaler))
 }
 
-/// A sentence that counts the pods left on a node. `requested` names the cluster's pods that have an unfinished EvictionRequest.
-pub(crate) fn describe_pods(left: &[String], requested: &BTreeSet<String>) -> String {
-    match (
-        left.len(),
-        left.iter().filter(|pod| requested.contains(*pod)).count(),
-    ) {
-        (0, _) => "No pods left.".to_owned(),
-        (left, 0) => format!("{} left.", counted(left, "pod")),
-        (left, waiting) => format!("{} left, {waiting} waiting for eviction.", counted(left, "pod")),
+/// The pods that `explain` calls blocked on the nodes that other programs drain.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct OtherBlockers {
+    pub(crate) pods: Vec<DrainBlocker>,
+    /// The terminating pods there. A request does not show that its drainer has evicted the pod.
+    pub(crate) terminating: BTreeSet<String>,
+    /// Whether some nodes were not read.
+    pub(crate) is_partial: bool,
+    /// Whether a read has failed, so that `pods` is empty.
+    pub(crate) has_failed: bool,
+}
+
+/// A sentence that counts the pods left on a node. `standings` has the cluster's pods that are blocked, or have an unfinished
+/// EvictionRequest.
+pub(crate) fn describe_pods(left: &[String], standings: &BTreeMap<String, Standing>) -> String {
+    if left.is_empty() {
+        return "No pods left.".to_owned();
     }
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for standing in left.iter().filter_map(|pod| standings.get(pod)) {
+        *counts.entry(standing.words()).or_default() += 1;
+    }
+    let counts = counts
+        .into_iter()
+        .map(|(words, count)| format!("{count} {words}"));
+    let parts = std::iter::once(format!("{} left", counted(left.len(), "pod"))).chain(counts);
+    parts.collect::<Vec<_>>().join(", ") + "."
 }
 
 /// A printable line about the node, if a program other than Drydock has marked it for a drain. A mere cordon counts.

@@ -41,10 +41,10 @@ lint)
   ;;
 driver)
   command -v chromium >/dev/null || ../../.ci/tools.sh chromium fonts-inter
-  esbuild test/drain.ts --bundle --platform=node --packages=external --format=esm --log-level=warning \
-    --banner:js="#!$(command -v node)" --outfile=node_modules/.test/drain.mjs
-  chmod +x node_modules/.test/drain.mjs
-  echo "$PWD/node_modules/.test/drain.mjs"
+  esbuild test/main.ts --bundle --platform=node --packages=external --format=esm --log-level=warning \
+    --banner:js="#!$(command -v node)" --outfile=node_modules/.test/main.mjs
+  chmod +x node_modules/.test/main.mjs
+  echo "$PWD/node_modules/.test/main.mjs"
   ;;
 *)
   echo "usage: run.sh build|lint|driver" >&2

@@ -24,6 +24,8 @@ pub(crate) struct Selection {
     pub(crate) cluster: Cluster,
     pub(crate) user: User,
     pub(crate) namespace: Option<String>,
+    /// The name of the context that it comes from.
+    pub(crate) context: Option<String>,
     /// Whether it is the pod's service account.
     pub(crate) is_in_cluster: bool,
 }
@@ -39,6 +41,8 @@ pub(crate) fn select(
     let chosen = flags.current_context.filter(|name| !name.is_empty());
     // A dangling name must not lead to another cluster, the pod's.
     let needs_cluster = cluster.server.is_none();
+    let context_name = chosen.clone().or_else(|| config.current_context.clone());
+    let context_name = context_name.filter(|name| config.contexts.contains_key(name));
     let context = entry(
         "context",
         &mut config.contexts,
@@ -56,6 +60,7 @@ pub(crate) fn select(
             needs_cluster,
         )?,
         user: entry("user", &mut config.users, names.user, context.user, false)?,
+        context: context_name,
         ..Selection::default()
     };
     let namespace = names

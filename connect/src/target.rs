@@ -32,6 +32,7 @@ pub struct Target {
     headers: ExtraHeadersLayer,
     base: Uri,
     namespace: String,
+    context: Option<String>,
     allows_compression: bool,
 }
 
@@ -93,6 +94,7 @@ impl Target {
             cluster,
             mut user,
             namespace,
+            context,
             is_in_cluster,
         } = selection;
         let server = server_url(&cluster)?;
@@ -114,7 +116,14 @@ impl Target {
             headers,
             base: server.uri,
             namespace: namespace.unwrap_or_else(|| "default".to_owned()),
+            context,
         })
+    }
+
+    /// The name of the kubeconfig's context, if one is in use.
+    #[must_use]
+    pub fn context(&self) -> Option<&str> {
+        self.context.as_deref()
     }
 
     /// For a webhook, whose URL is no prefix: removes the path and query from the URL, and returns them.

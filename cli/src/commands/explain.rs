@@ -362,7 +362,7 @@ fn controller_down<'a>(
 }
 
 /// Explains the selected pods or, if there are none, the pods that must leave the selected nodes. Blocked pods come first.
-async fn explain_pods(
+pub(super) async fn explain_pods(
     session: &Session,
     SelectedObjects {
         mut pods,

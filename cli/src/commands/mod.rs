@@ -16,6 +16,7 @@ mod interceptors;
 mod interrupt;
 mod maintenance;
 mod opt_ins;
+mod other_blockers;
 mod past;
 mod poll_pause;
 mod preflight;

@@ -3,7 +3,7 @@
 //! The history is the `ConfigMap` in which the controller records past drains, and whether Drydock's server has lost stored
 //! objects.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
@@ -26,6 +26,7 @@ use super::end::{explain_deleted_node, strip_kind_prefix};
 use super::follow::{DrainGoal, ObservedDrain, follow, observe_permitted, read_nodes, warn_of_stored_status};
 use super::installation;
 use super::intercepted::intercepted;
+use super::other_blockers::other_blockers;
 use super::read::{FEW_NODES, correct_restored_status, list_nodes, pods_left_by_other_drains};
 use super::repeat::{WatchState, repeat};
 use super::report::store_loss;
@@ -39,6 +40,7 @@ use crate::other_drains::{describe_pods, is_under_way};
 use crate::output::{as_list, print, print_as};
 use crate::progress::history::ProgressHistory;
 use crate::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, screen};
+use crate::standing::Standing;
 use crate::table::table;
 use crate::terminal::{Terminal, cut, note, printable, wrap};
 
@@ -243,15 +245,25 @@ async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock
         return String::new();
     };
     let left = pods_left_by_other_drains(session, nodes.iter().map(Node::name_any).collect()).await;
-    let requested = if left.values().all(Vec::is_empty) {
-        BTreeSet::new()
-    } else {
-        requested_pods(session).await
-    };
+    let occupied = left.iter().filter(|(_, pods)| !pods.is_empty());
+    let occupied: Vec<String> = occupied.map(|(node, _)| node.clone()).collect();
+    let mut standings = BTreeMap::new();
+    if !occupied.is_empty() {
+        standings = requested_pods(session).await;
+        let blockers = other_blockers(session, &occupied, Vec::new(), clock.now()).await;
+        for pod in blockers.terminating {
+            let standing = standings.entry(pod).or_insert(Standing::Terminating);
+            // A terminating pod can be stuck.
+            if *standing != Standing::Blocked {
+                *standing = Standing::Terminating;
+            }
+        }
+        standings.extend(blockers.pods.into_iter().map(|one| (one.pod, Standing::Blocked)));
+    }
     let mut lines = installation::other_drains(session, &nodes, session.cluster_time(clock)).await;
     for (line, node) in lines.iter_mut().zip(&nodes) {
         if let Some(pods) = left.get(&node.name_any()) {
-            *line = format!("{line} {}", describe_pods(pods, &requested));
+            *line = format!("{line} {}", describe_pods(pods, &standings));
         }
     }
     let which = if lines.len() == 1 { "it" } else { "the first" };
@@ -263,7 +275,7 @@ async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock
 }
 
 /// The pods with an unfinished EvictionRequest, as `NAMESPACE/POD`. Empty if the user may not list EvictionRequests.
-async fn requested_pods(session: &Session) -> BTreeSet<String> {
+async fn requested_pods(session: &Session) -> BTreeMap<String, Standing> {
     let pod = |request: EvictionRequest| {
         let pod = request
             .spec
@@ -271,7 +283,10 @@ async fn requested_pods(session: &Session) -> BTreeSet<String> {
             .pod
             .as_ref()
             .filter(|_| !request.is_finished())?;
-        Some(format!("{}/{}", request.namespace()?, pod.name))
+        Some((
+            format!("{}/{}", request.namespace()?, pod.name),
+            Standing::of_request(&request),
+        ))
     };
     let all = session.list_trimmed(None, &ListParams::default(), pod).await;
     all.into_iter().flatten().collect()
@@ -387,17 +402,7 @@ fn overview(maintenances: &[Row], controller: &ControllerLiveness, now: Timestam
                     status.selected_nodes.unwrap_or_default().to_string(),
                     status.drained_nodes.unwrap_or_default().to_string(),
                     left.map_or_else(|| "?".to_owned(), |left| left.to_string()),
-                    match (
-                        snapshot
-                            .blockers
-                            .first()
-                            .or(intercepted.as_ref().map(|one| &one.held)),
-                        snapshot.staying.first(),
-                    ) {
-                        (Some(blocker), _) => describe_blocker(blocker),
-                        (None, Some(own)) => format!("- ({} stays: {})", own.pod, own.reason),
-                        (None, None) => "-".to_owned(),
-                    },
+                    blocked_by(&snapshot, intercepted.as_ref()),
                     ago(timestamp(maintenance.metadata.creation_timestamp.as_ref()), now),
                 ];
                 if is_wide {
@@ -410,11 +415,23 @@ fn overview(maintenances: &[Row], controller: &ControllerLiveness, now: Timestam
     table(&header, &rows)
 }
 
-fn describe_blocker(blocker: &DrainBlocker) -> String {
-    if blocker.pod.is_empty() {
-        blocker.reason.clone()
-    } else {
-        format!("{} ({})", blocker.pod, plain_names::interceptor(&blocker.reason))
+/// The cell that names the oldest blocker. Without one, it names in parentheses what the drain waits for, or leaves on the node.
+fn blocked_by(snapshot: &DrainSnapshot, intercepted: Option<&ActiveInterceptor>) -> String {
+    let is_blocked = |one: &&DrainBlocker| Standing::of_reason(&one.reason) == Standing::Blocked;
+    let waiting = snapshot.blockers.first().or(intercepted.map(|one| &one.held));
+    match (
+        snapshot.blockers.iter().find(is_blocked),
+        waiting,
+        snapshot.staying.first(),
+    ) {
+        (Some(one), ..) if one.pod.is_empty() => one.reason.clone(),
+        (Some(one), ..) => format!("{} ({})", one.pod, one.reason),
+        (None, Some(one), _) => {
+            let (words, what) = (Standing::Waiting.words(), plain_names::interceptor(&one.reason));
+            format!("- ({})", format!("{} {words}: {what}", one.pod).trim_start())
+        }
+        (None, None, Some(own)) => format!("- ({} stays: {})", own.pod, own.reason),
+        (None, None, None) => "-".to_owned(),
     }
 }
 
@@ -546,11 +563,7 @@ mod tests {
             pod("web", "ReplicaSet"),
         );
         for (code, pods, end) in [
-            (
-                200,
-                json!([agent, db, web]),
-                "2 pods left, 1 waiting for eviction.",
-            ),
+            (200, json!([agent, db, web]), "2 pods left, 1 eviction requested."),
             (200, json!([web]), "1 pod left."),
             (200, json!([agent]), "No pods left."),
             (403, json!([]), ""),

@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use drydock_connect::Target;
 use drydock_connect::objects::Api;
+use drydock_drain::node_drain::is_drained_by_other;
 use drydock_drain::plain_names;
 use drydock_machinery::clock::Clock;
 use http::{Response, StatusCode};
@@ -11,7 +13,9 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use super::explain::{ExplainTarget, explain_subject};
+use super::end::explain_deleted_node;
+use super::explain::{ExplainOutput, ExplainTarget, explain_subject};
+use super::other_blockers::other_blockers;
 use super::{check, installation, read, report};
 use crate::api::Session;
 use crate::args::CheckFlags;
@@ -20,6 +24,7 @@ use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::other_drains::is_under_way;
 use crate::output::print;
+use crate::standing::Standing;
 use crate::terminal::{note, printable};
 use crate::ui::cache::{Cache, Health};
 use crate::ui::routes::{Query, json, text};
@@ -29,6 +34,7 @@ use crate::ui::watch::watch;
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);
+const BLOCKERS_INTERVAL: Duration = Duration::from_secs(5);
 /// At most this many pods of a node are explained.
 const MAX_PODS: usize = 250;
 /// How many rows each section of the report on past drains has at most.
@@ -37,11 +43,30 @@ const MAX_HARMS: usize = 20;
 #[derive(Serialize)]
 struct Page<'a> {
     revision: u64,
+    cluster: String,
     /// The namespace to which `-n` limits the watch of EvictionRequests, if any.
     namespace: Option<&'a str>,
     doctor: String,
     #[serde(flatten)]
     state: State<'a>,
+}
+
+#[derive(Serialize)]
+struct Details {
+    #[serde(flatten)]
+    explained: ExplainOutput,
+    /// One for each of `explanations`.
+    standings: Vec<Standing>,
+}
+
+/// The kubeconfig's context, and any flag that has replaced its cluster.
+fn cluster_name(session: &Session) -> String {
+    let context = session.transport().target().and_then(Target::context);
+    let flags = session.same_cluster().cluster.iter();
+    let flags = flags.filter(|(name, _)| ["cluster", "server"].contains(name));
+    let flags = flags.map(|(name, value)| format!("--{name}={value}"));
+    let parts: Vec<String> = context.map(str::to_owned).into_iter().chain(flags).collect();
+    printable(&parts.join(" "))
 }
 
 pub(super) async fn run(
@@ -69,6 +94,7 @@ pub(super) async fn run(
         }
         Query::State(_) => json(&Page {
             revision: cache.borrow().revision,
+            cluster: cluster_name(session),
             namespace,
             doctor: session.for_same_cluster(DOCTOR),
             state: state(&cache.borrow(), same_cluster, clock.now()),
@@ -89,6 +115,7 @@ pub(super) async fn run(
             Err(error) => failure(error),
         },
         Query::Node(name) => details(session, cache, &ExplainTarget::Node(name), clock).await,
+        Query::Maintenance(name) => details(session, cache, &ExplainTarget::Maintenance(name), clock).await,
         Query::Pod(namespace, name) => {
             details(session, cache, &ExplainTarget::Pod(namespace, name), clock).await
         }
@@ -106,12 +133,13 @@ pub(super) async fn run(
         watch(requests, same_cluster, cache, |cache| &mut cache.requests),
         Box::pin(check_health(session, cache, clock)),
         Box::pin(count_pods(session, cache)),
+        Box::pin(find_other_blockers(session, cache, clock)),
         server.serve(respond),
     );
     Ok(())
 }
 
-/// Explains a node or a pod for the page. Reads the pods on demand, because watching all pods is expensive in a large cluster.
+/// Explains an object for the page. Reads the pods on demand, because watching all pods is expensive in a large cluster.
 async fn details(
     session: &Session,
     cache: &RefCell<Cache>,
@@ -121,6 +149,11 @@ async fn details(
     let nodes = cache.borrow().nodes.values().cloned().collect();
     match Box::pin(explain_subject(session, subject, MAX_PODS, nodes, clock)).await {
         Ok(mut explained) => {
+            let standings = explained
+                .explanations
+                .iter()
+                .map(Standing::of_explanation)
+                .collect();
             // Users paste these commands into a terminal, so replace control characters.
             let all = explained.explanations.iter_mut().chain(&mut explained.others);
             for command in all
@@ -137,9 +170,12 @@ async fn details(
                     requester.name = plain_names::requester(&requester.name).into();
                 }
             }
-            json(&explained)
+            json(&Details { explained, standings })
         }
-        Err(error) => failure(error),
+        Err(error) => match subject {
+            ExplainTarget::Node(name) => failure(explain_deleted_node(session, name, error).await),
+            _ => failure(error),
+        },
     }
 }
 
@@ -168,6 +204,45 @@ async fn count_pods(session: &Session, cache: &RefCell<Cache>) {
             cache.revision += 1;
         }
         tokio::time::sleep(PODS_INTERVAL).await;
+    }
+}
+
+/// Polls the pods that a PDB keeps on those nodes, and on the ones that are only cordoned so far.
+async fn find_other_blockers(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
+    loop {
+        let (names, nodes) = {
+            let cache = cache.borrow();
+            let mut drained: Vec<_> = cache
+                .nodes
+                .values()
+                .filter(|node| is_drained_by_other(node))
+                .collect();
+            drained.sort_by_key(|node| !is_under_way(node));
+            let nodes = cache
+                .nodes
+                .values()
+                .take_while(|_| !drained.is_empty())
+                .cloned()
+                .collect();
+            (drained.into_iter().map(Node::name_any).collect::<Vec<_>>(), nodes)
+        };
+        let mut found = other_blockers(session, &names, nodes, clock.now()).await;
+        if found.has_failed {
+            // Keep what is known during an outage, as the watches do.
+            found.pods.clone_from(&cache.borrow().other_blockers.pods);
+            found.pods.retain(|one| names.contains(&one.node));
+        }
+        if cache.borrow().other_blockers != found {
+            let mut cache = cache.borrow_mut();
+            cache.other_blockers = found;
+            cache.revision += 1;
+        }
+        tokio::time::sleep(if names.is_empty() {
+            Duration::from_secs(1)
+        } else {
+            BLOCKERS_INTERVAL
+        })
+        .await;
     }
 }
 

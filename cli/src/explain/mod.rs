@@ -7,11 +7,11 @@ use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::is_shortfall_message;
 use drydock_drain::explain::{Advice, Explanation, InterceptorPhase, InterceptorProgress, PodEvictionState};
+use drydock_drain::plain_names;
 use drydock_drain::times::{ago, until};
-use drydock_drain::{leaves_last, plain_names};
 use jiff::Timestamp;
 
-use crate::progress::is_routine;
+use crate::standing::Standing;
 use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// The column at which the value of a field begins, after its label.
@@ -34,10 +34,10 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             .since
             .map(|since| format!(", for {}", ago(Some(since), now)));
         let reason = format!("{}{}", blocked.reason, since.unwrap_or_default());
-        if explanation.state == PodEvictionState::LeftAlone || is_routine(&blocked.reason) {
-            text.field("Why", &printable(&reason));
-        } else {
+        if Standing::of_explanation(explanation) == Standing::Blocked {
             text.field("Blocked", &colour.paint(TextStyle::Bad, &printable(&reason)));
+        } else {
+            text.field("Why", &printable(&reason));
         }
         // Omit the blocker's message if it only gives the numbers of the pod's one PDB. The field "PDB" below has the current
         // numbers.
@@ -78,7 +78,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     if explanation.failed_attempts > 0
         && !matches!(
             explanation.state,
-            PodEvictionState::Evicted | PodEvictionState::Canceled
+            PodEvictionState::Terminating | PodEvictionState::Evicted | PodEvictionState::Canceled
         )
     {
         let next = explanation.next_attempt.map(|next| match until(next, now) {
@@ -100,16 +100,6 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     }
     text.advice(&explanation.advice);
     text.lines.join("\n") + "\n"
-}
-
-/// Whether the pod waits until other pods have left its node. If another program evicts the pod, the evidence is
-/// `stays_because`. If the controller evicts it, as for a NodeMaintenance, the evidence is the message of the eviction step.
-fn is_leaving_last(explanation: &Explanation) -> bool {
-    let says_so = |turn: &InterceptorProgress| {
-        turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
-    };
-    explanation.stays_because.is_some()
-        || (explanation.state == PodEvictionState::Evicting && explanation.turns.iter().any(says_so))
 }
 
 fn describe_interceptor(turn: &InterceptorProgress, is_final: bool, now: Timestamp) -> String {
@@ -181,26 +171,15 @@ impl FieldWriter {
         if let Some(workload) = &explanation.workload {
             line = format!("{line}, of {workload}");
         }
-        let (meaning, state) = match (explanation.state, &explanation.blocked) {
-            (PodEvictionState::LeftAlone, _) => (TextStyle::Faint, "stays on the node"),
-            (_, Some(blocked)) if is_routine(&blocked.reason) => (TextStyle::Warning, "waiting"),
-            (_, Some(_)) => (TextStyle::Bad, "blocked"),
-            _ if is_leaving_last(explanation) => (TextStyle::Warning, "leaves last"),
-            _ if explanation.awaits_caller => (TextStyle::Warning, "waits for another eviction attempt"),
-            (PodEvictionState::NotRequested, _) => (TextStyle::Faint, "eviction not requested"),
-            (PodEvictionState::Pending, _) => (TextStyle::Faint, "eviction requested"),
-            (PodEvictionState::Intercepted, _) => (TextStyle::Warning, "waiting"),
-            (PodEvictionState::Evicting, _) => (TextStyle::Warning, "being evicted"),
-            (PodEvictionState::Terminating, _) => (TextStyle::Warning, "terminating"),
-            // In this state, the explanation has a node only while the pod exists. So this pod has ended but is not deleted yet.
-            (PodEvictionState::Evicted, _) if !explanation.node.is_empty() => {
-                (TextStyle::Good, "ended, but still exists")
-            }
-            (PodEvictionState::Evicted, _) => (TextStyle::Good, "gone"),
-            (PodEvictionState::Canceled, _) => (TextStyle::Warning, "eviction canceled"),
+        let standing = Standing::of_explanation(explanation);
+        let meaning = match standing {
+            Standing::Stays | Standing::NotRequested | Standing::Requested => TextStyle::Faint,
+            Standing::Blocked => TextStyle::Bad,
+            Standing::Ended | Standing::Gone => TextStyle::Good,
+            _ => TextStyle::Warning,
         };
         let heading = self.colour.paint(TextStyle::Heading, &printable(&line));
-        let state = self.colour.paint(meaning, state);
+        let state = self.colour.paint(meaning, standing.words());
         self.lines.push(format!("{heading}: {state}"));
     }
 

@@ -555,6 +555,26 @@ fn more_replicas_are_no_advice_if_the_surge_cannot_add_one() {
     });
     scene.request = Some(request(0, &status));
     scene.says("once an extra pod is ready", "2 replicas");
+    scene.budgets = vec![budget("db", &json!({}), &counts(1, 2, 1, 0))];
+    scene.says(
+        "No surge can open this PDB: it requires so many",
+        "once an extra pod is ready",
+    );
+    for spec in [
+        json!({"selector": {}, "maxUnavailable": 0}),
+        json!({"selector": {}, "minAvailable": "100%"}),
+    ] {
+        scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];
+        scene.budgets[0].spec = typed(spec);
+        scene.says(
+            "No surge can open this PDB: it forbids",
+            "once an extra pod is ready",
+        );
+    }
+    let annotations = json!({drydock_drain::surge::SURGE_ANNOTATION: "always"});
+    let web = json!({"metadata": {"name": "web", "namespace": "shop", "annotations": annotations}});
+    scene.related.workloads = Workloads::new(&[typed(web)], &[], &[], &[]);
+    scene.says("once an extra pod is ready", "No surge can open");
 }
 
 #[test]

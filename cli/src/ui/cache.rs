@@ -5,7 +5,7 @@ use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
 use drydock_connect::objects::Reflector;
-use drydock_drain::explain::{Blocked, blocked_since};
+use drydock_drain::explain::{Blocked, REJECTION_PREFIX, blocked_since};
 use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::{cordon_fields, preemption_condition};
@@ -19,9 +19,10 @@ use serde::Serialize;
 
 use crate::api::ApiKind;
 use crate::error::Error;
-use crate::other_drains::PodsLeft;
+use crate::other_drains::{OtherBlockers, PodsLeft};
 use crate::progress::DrainBlocker;
 use crate::same_cluster::SameCluster;
+use crate::standing::Standing;
 
 /// Everything that the page's state is computed from.
 #[derive(Default)]
@@ -37,6 +38,7 @@ pub(crate) struct Cache {
     /// opened.
     pub(crate) drains: Vec<DrainRecord>,
     pub(crate) left_by_others: PodsLeft,
+    pub(crate) other_blockers: OtherBlockers,
 }
 
 /// Failures that no watch reports.
@@ -165,8 +167,9 @@ pub(crate) struct Eviction {
     /// `NAMESPACE/POD`.
     pub(crate) pod: String,
     pub(crate) since: Option<Timestamp>,
+    pub(crate) standing: Standing,
     /// The display name of the active interceptor: the step, such as a hook, that the eviction waits for.
-    interceptor: Option<String>,
+    pub(crate) interceptor: Option<String>,
     message: String,
     #[serde(skip)]
     pub(crate) blocked: Option<Blocked>,
@@ -177,6 +180,7 @@ pub(crate) struct Eviction {
 impl From<DrainBlocker> for Eviction {
     fn from(blocker: DrainBlocker) -> Self {
         Self {
+            standing: Standing::of_reason(&blocker.reason),
             pod: blocker.pod,
             since: blocker.since,
             interceptor: None,
@@ -199,6 +203,7 @@ impl Cached for Lean<EvictionRequest> {
                 leaves_last::MESSAGE_PREFIX
             )
         });
+        let standing = Standing::of_request(&self.0);
         let EvictionRequest {
             metadata,
             spec,
@@ -217,10 +222,11 @@ impl Cached for Lean<EvictionRequest> {
         Some(Eviction {
             pod: format!("{}/{}", metadata.namespace?, spec.target.pod?.name),
             since: metadata.creation_timestamp.map(|time| time.0),
+            standing,
             interceptor: active.map(|name| plain_names::interceptor(name)),
             message: report
                 .map(|one| one.message.as_str())
-                .filter(|message| !message.is_empty())
+                .filter(|message| !message.is_empty() && !message.starts_with(REJECTION_PREFIX))
                 .or(stay.as_deref())
                 .map(short)
                 .unwrap_or_default(),

@@ -37,6 +37,7 @@ pub(crate) enum Query {
     /// A summary of past drains, as in the `report` command.
     Report,
     Node(String),
+    Maintenance(String),
     /// The details of a pod, given by its namespace and name.
     Pod(String, String),
 }
@@ -56,11 +57,11 @@ pub(super) fn route<B>(request: &Request<B>, token: &str) -> Route {
             "The Host header must be 127.0.0.1 or localhost.",
         );
     }
-    let path = request
-        .uri()
-        .path()
-        .strip_prefix('/')
-        .and_then(|path| path.split_once('/'));
+    let path = request.uri().path().strip_prefix('/');
+    let path = path.map(|path| {
+        path.split_once('/')
+            .map_or((path, None), |(token, rest)| (token, Some(rest)))
+    });
     let Some((_, path)) = path.filter(|(given, _)| equal_in_constant_time(given, token)) else {
         return reject(
             StatusCode::FORBIDDEN,
@@ -77,6 +78,16 @@ pub(super) fn route<B>(request: &Request<B>, token: &str) -> Route {
             .insert(header::ALLOW, HeaderValue::from_static("GET"));
         return Route::Fixed(response);
     }
+    // The page's own URLs are relative, so they carry the token only if a slash follows it.
+    let Some(path) = path else {
+        let query = request.uri().query().map(|query| format!("?{query}"));
+        let mut response = text(StatusCode::TEMPORARY_REDIRECT, String::new());
+        let location = HeaderValue::try_from(format!("/{token}/{}", query.unwrap_or_default()));
+        response
+            .headers_mut()
+            .extend(location.map(|value| (header::LOCATION, value)));
+        return Route::Fixed(response);
+    };
     if let Some((_, media_type, content)) = ASSETS.into_iter().find(|asset| asset.0 == path) {
         return Route::Fixed(response(StatusCode::OK, media_type, content.to_owned()));
     }
@@ -90,6 +101,7 @@ pub(super) fn route<B>(request: &Request<B>, token: &str) -> Route {
         ["check"] => Query::Check,
         ["report"] => Query::Report,
         ["node", name] if is_name(name) => Query::Node(name.to_owned()),
+        ["maintenance", name] if is_name(name) => Query::Maintenance(name.to_owned()),
         ["pod", namespace, name] if is_name(namespace) && is_name(name) => {
             Query::Pod(namespace.to_owned(), name.to_owned())
         }
@@ -181,6 +193,16 @@ mod tests {
                 assert_eq!(response.status(), 403, "{prefix}/{path}");
                 assert!(!response.body().contains("secret"));
             }
+        }
+    }
+
+    #[test]
+    fn only_the_right_token_gets_its_missing_slash() {
+        let response = respond("GET", HOST, "/secret?filter=a");
+        assert_eq!(response.status(), 307);
+        assert_eq!(response.headers()["location"], "/secret/?filter=a");
+        for path in ["/secre", "/secrets", "/"] {
+            assert_eq!(respond("GET", HOST, path).status(), 403, "{path}");
         }
     }
 

@@ -4,28 +4,37 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { Explained, Report, State, Summary } from "./types";
 
 const POLL_MS = 1000;
-const DETAILS_MAX_AGE_MS = 15_000;
+const DETAILS_MAX_AGE_MS = 2000;
 const REPORT_MAX_AGE_MS = 10_000;
 const STATE_DEADLINE_MS = 10_000;
 const DETAILS_DEADLINE_MS = 45_000;
 
-type Polled<T> = { data?: T; error?: string };
+/** `at` is when `data` arrived. `isGone` says that the object does not exist. */
+export type Polled<T> = { data?: T; at?: string; error?: string; isGone?: boolean };
 
-/** While the tab is visible, requests the path that `next` returns, if any. An error keeps the last data. */
-function usePoll<T>(deadline: number, next: (known?: T) => string | undefined): Polled<T> {
+/** An error keeps the last data, unless their object is gone. */
+function merge<T>(known: Polled<T>, { data, error, isGone }: Polled<T>): Polled<T> {
+  if (data) return { data, at: new Date().toISOString() };
+  return isGone ? { error, isGone } : { data: known.data, at: known.at, error };
+}
+
+/** While the tab is visible, requests the path that `next` returns, if any. `idle` is the time since the last response. */
+function usePoll<T>(deadline: number, next: (idle: number, known?: T) => string | undefined): Polled<T> {
   const [polled, setPolled] = useState<Polled<T>>({});
   const latest = useRef(next);
   latest.current = next;
   useEffect(() => {
     const unmounted = new AbortController();
     let known: Polled<T> = {};
+    let responded = 0;
     const poll = async () => {
       if (unmounted.signal.aborted) return;
-      const path = !document.hidden && latest.current(known.data);
+      const path = !document.hidden && latest.current(Date.now() - responded, known.data);
       if (path) {
-        const { data = known.data, error } = await get<T>(path, deadline, unmounted.signal);
-        if (data !== known.data || error !== known.error) {
-          known = { data, error };
+        const result = merge(known, await get<T>(path, deadline, unmounted.signal));
+        responded = Date.now();
+        if (result.data !== known.data || result.error !== known.error) {
+          known = result;
           setPolled(known);
         }
       }
@@ -42,7 +51,7 @@ async function get<T>(path: string, deadline: number, abort: AbortSignal): Promi
     const response = await fetch(path, {
       signal: AbortSignal.any([abort, AbortSignal.timeout(deadline)]),
     });
-    if (!response.ok) return { error: await response.text() };
+    if (!response.ok) return { error: await response.text(), isGone: response.status === 404 };
     return response.status === 204 ? {} : { data: await response.json() };
   } catch {
     return {
@@ -53,36 +62,26 @@ async function get<T>(path: string, deadline: number, abort: AbortSignal): Promi
 
 /** The plugin responds from its watch cache, so this costs the cluster nothing. */
 export function useCluster() {
-  return usePoll<State>(STATE_DEADLINE_MS, (known) => `state?known=${known?.revision ?? ""}`);
+  return usePoll<State>(STATE_DEADLINE_MS, (_, known) => `state?known=${known?.revision ?? ""}`);
 }
 
 /** The history of drains is read from the cluster each time. */
 export function useReport() {
-  const last = useRef(0);
-  return usePoll<Report>(DETAILS_DEADLINE_MS, () => {
-    if (Date.now() - last.current < REPORT_MAX_AGE_MS) return undefined;
-    last.current = Date.now();
-    return "report";
-  });
+  return usePoll<Report>(DETAILS_DEADLINE_MS, (idle) => (idle < REPORT_MAX_AGE_MS ? undefined : "report"));
 }
 
 /** A check lists all pods, so it runs only on request. */
 export function useCheck(): [Polled<Summary> & { isRunning?: boolean }, () => void] {
   const [result, setResult] = useState<Polled<Summary> & { isRunning?: boolean }>({});
   const run = async () => {
-    setResult({ isRunning: true });
-    setResult(await get<Summary>("check", DETAILS_DEADLINE_MS, new AbortController().signal));
+    if (result.isRunning) return;
+    setResult({ ...result, isRunning: true });
+    setResult(merge(result, await get<Summary>("check", DETAILS_DEADLINE_MS, new AbortController().signal)));
   };
   return [result, run];
 }
 
-/** Details cost reads in the cluster, so they are requested only when they are old or `fingerprint` changes. */
-export function useDetails(path: string, fingerprint: string) {
-  const last = useRef({ fingerprint, at: 0 });
-  return usePoll<Explained>(DETAILS_DEADLINE_MS, () => {
-    if (fingerprint === last.current.fingerprint && Date.now() - last.current.at < DETAILS_MAX_AGE_MS)
-      return undefined;
-    last.current = { fingerprint, at: Date.now() };
-    return path;
-  });
+/** Details depend on pods and PDBs, which the plugin does not watch. So they are read as often as `explain --watch` does. */
+export function useDetails(path: string) {
+  return usePoll<Explained>(DETAILS_DEADLINE_MS, (idle) => (idle < DETAILS_MAX_AGE_MS ? undefined : path));
 }

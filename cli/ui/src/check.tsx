@@ -2,7 +2,7 @@
 
 import { useCheck } from "./api";
 import type { Summary } from "./types";
-import { Card, Command } from "./widgets";
+import { Age, Card, Command } from "./widgets";
 
 function Result({ heading, columns, rows, sections, notes, optIn }: Summary) {
   return (
@@ -60,17 +60,19 @@ function Result({ heading, columns, rows, sections, notes, optIn }: Summary) {
 }
 
 export function Check() {
-  const [{ data, error, isRunning }, run] = useCheck();
+  const [{ data, at, error, isRunning }, run] = useCheck();
   const button = (
-    <button type="button" disabled={isRunning} onClick={run}>
-      {data ? "Check again" : "Check"}
+    // A button that is `disabled` would lose the focus.
+    <button type="button" aria-disabled={isRunning} onClick={run}>
+      {isRunning ? "Checking…" : data ? "Check again" : "Check"}
     </button>
   );
   const idle = "Predicts which workloads will block a drain or go down if the nodes are drained one by one.";
   return (
     <Card title="Next upgrade" total={0} tools={button}>
+      <Age verb="Checked" at={at} error={error} />
       <div class="check" aria-live="polite">
-        {data ? <Result {...data} /> : <p class="muted">{isRunning ? "Checking…" : (error ?? idle)}</p>}
+        {data ? <Result {...data} /> : <p class="muted">{idle}</p>}
       </div>
     </Card>
   );

@@ -1,17 +1,17 @@
-// The panel for the rollout, node or pod that the URL's fragment names.
+// The panel for the rollout, maintenance, node or pod that the URL's fragment names.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useDetails } from "./api";
 import { count } from "./format";
 import { describe } from "./nodes";
 import { Pod, PodRow } from "./pod";
-import { RolloutDetails } from "./rollouts";
+import { Memberships, RolloutDetails } from "./rollouts";
 import type { Explained, State } from "./types";
-import { Badge } from "./widgets";
+import { Age, Badge } from "./widgets";
 
-const selected = () => location.hash.match(/^#((?:node|rollout|pod\/[\w-]+)\/\w[\w.-]*)$/)?.[1];
+const selected = () => location.hash.match(/^#((?:node|rollout|maintenance|pod\/[\w-]+)\/\w[\w.-]*)$/)?.[1];
 
-/** The path of the selected object, and a function that closes its panel and returns the focus. */
+/** The path of the selected object, and a function that closes its panel and then moves the focus, by default back. */
 export function useSelection() {
   const [path, setPath] = useState(selected);
   const opener = useRef<HTMLElement | null>(null);
@@ -23,25 +23,40 @@ export function useSelection() {
     addEventListener("hashchange", update);
     return () => removeEventListener("hashchange", update);
   }, []);
-  const close = () => {
+  // In a narrow window, nothing else can take the focus until the panel is gone.
+  const afterClose = useRef<(() => void) | undefined>(undefined);
+  useLayoutEffect(() => {
+    afterClose.current?.();
+    afterClose.current = undefined;
+  }, [path]);
+  const close = (moveFocus = () => opener.current?.focus()) => {
     // Assigning an empty fragment would scroll to the top.
-    history.pushState(null, "", location.pathname);
+    history.pushState(null, "", location.pathname + location.search);
+    afterClose.current = moveFocus;
     setPath(undefined);
-    opener.current?.focus();
   };
   return [path, close] as const;
 }
 
-export function Details({ path, state, onClose }: { path: string; state: State; onClose: () => void }) {
+type Props = { path: string; state: State; isDisconnected: boolean };
+
+export function Details({ onClose, ...props }: Props & { onClose: () => void }) {
+  const { path, state } = props;
   const kind = path.slice(0, path.indexOf("/"));
   const name = path.slice(kind.length + 1);
   const panel = useRef<HTMLElement>(null);
-  useLayoutEffect(() => panel.current?.focus({ preventScroll: true }), []);
+  useLayoutEffect(() => {
+    panel.current?.focus({ preventScroll: true });
+    if (panel.current && panel.current.getBoundingClientRect().top < 0) panel.current.scrollIntoView();
+  }, []);
   return (
     <aside class="card" aria-label="Details" ref={panel} tabIndex={-1}>
       <div class="line">
         <h2>
-          <span class="muted">{{ node: "Node", pod: "Pod", rollout: "Rollout" }[kind]}</span> {name}
+          <span class="muted">
+            {{ node: "Node", pod: "Pod", rollout: "Rollout", maintenance: "Maintenance" }[kind]}
+          </span>{" "}
+          {name}
         </h2>
         <button type="button" aria-keyshortcuts="Escape" onClick={onClose}>
           Close
@@ -50,24 +65,22 @@ export function Details({ path, state, onClose }: { path: string; state: State; 
       {kind === "rollout" ? (
         <RolloutDetails rollout={state.rollouts.find((one) => one.name === name)} />
       ) : (
-        <NodeOrPod path={path} name={name} state={state} />
+        <ExplainedObject {...props} kind={kind} name={name} />
       )}
     </aside>
   );
 }
 
-function NodeOrPod({ path, name, state }: { path: string; name: string; state: State }) {
-  const isNode = path.startsWith("node/");
-  const node = state.zones.flatMap((zone) => zone.nodes).find((one) => one.name === name);
-  const { data, error } = useDetails(
-    path,
-    JSON.stringify([
-      node,
-      state.health,
-      state.blockers.items.filter((one) => one.pod === name || one.node === name),
-      state.evictions.items.find((one) => one.pod === name),
-    ]),
-  );
+function ExplainedObject({
+  path,
+  state,
+  isDisconnected,
+  kind,
+  name,
+}: Props & { kind: string; name: string }) {
+  const nodes = kind === "node" ? state.zones.flatMap((zone) => zone.nodes) : [];
+  const node = nodes.find((one) => one.name === name);
+  const { data, at, error } = useDetails(path);
   const pod = data?.explanations[0];
   return (
     <>
@@ -76,23 +89,15 @@ function NodeOrPod({ path, name, state }: { path: string; name: string; state: S
           <Badge state={node.state} label={describe(node)} /> {node.maintenances.join(", ")}
         </p>
       )}
-      {node?.rollouts.map(({ rollout, phase }) => (
-        <p key={rollout}>
-          <Badge state={phase} /> in the rollout <a href={`#rollout/${rollout}`}>{rollout}</a>
-        </p>
-      ))}
-      {error && (
-        <p class="notice Blocked" role="alert">
-          {error}
-        </p>
-      )}
+      {kind === "node" && <Memberships name={name} node={node} rollouts={state.rollouts} />}
       {!error && !data && <p class="muted">Loading…</p>}
-      {isNode ? data && <NodePods {...data} /> : pod && <Pod pod={pod} />}
+      {kind === "pod" ? pod && <Pod pod={pod} standing={data.standings[0]} /> : data && <Pods {...data} />}
+      <Age verb="Read" at={at} error={!(data && isDisconnected) && error} />
     </>
   );
 }
 
-function NodePods({ explanations, others, vanished, hidden, nothing }: Explained) {
+function Pods({ explanations, standings, others, vanished, hidden, nothing }: Explained) {
   return (
     <>
       {vanished.map((text) => (
@@ -105,8 +110,8 @@ function NodePods({ explanations, others, vanished, hidden, nothing }: Explained
       ))}
       {explanations.length === 0 && <p class="muted">{nothing}</p>}
       <ul class="rows">
-        {explanations.map((pod) => (
-          <PodRow key={`${pod.namespace}/${pod.pod}`} pod={pod} />
+        {explanations.map((pod, index) => (
+          <PodRow key={`${pod.namespace}/${pod.pod}`} pod={pod} standing={standings[index]} />
         ))}
       </ul>
       {hidden > 0 && <p class="muted">{count(hidden, "more pod")} not shown.</p>}

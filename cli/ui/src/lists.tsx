@@ -3,7 +3,7 @@
 import { useRef } from "preact/hooks";
 import { count, number } from "./format";
 import type { Blocker, Eviction, Maintenance, OtherDrain, State } from "./types";
-import { Badge, Card, Empty, Rows, Time } from "./widgets";
+import { Badge, Card, Empty, Rows, StandingBadge, Time } from "./widgets";
 
 /** The cards grow with their rows, and the nodes below them should stay in sight. */
 const FIRST_ROWS = 4;
@@ -76,13 +76,21 @@ export function OtherDrains({ state: { otherDrains } }: { state: State }) {
   );
 }
 
-export function Blockers({ state: { blockers, rollouts, sources } }: { state: State }) {
+export function Blockers({
+  state: { blockers, mayMissBlockers, evictions, rollouts, sources },
+}: {
+  state: State;
+}) {
   const waiting = rollouts.filter((one) => one.blocked || one.state === "Stopped").length;
-  const row = ({ node, pod, reason, message, since }: Blocker) => (
-    <li key={`${node} ${pod} ${reason}`}>
+  const row = ({ maintenance, standing, node, pod, reason, message, since }: Blocker) => (
+    <li key={`${maintenance} ${node} ${pod} ${reason}`}>
       <div class="line">
-        {pod || node ? <a href={pod ? `#pod/${pod}` : `#node/${node}`}>{pod || node}</a> : <b>Maintenance</b>}
-        <Badge state="Blocked" label={reason} />
+        {pod || node ? (
+          <a href={pod ? `#pod/${pod}` : `#node/${node}`}>{pod || node}</a>
+        ) : (
+          <a href={`#maintenance/${maintenance}`}>{maintenance}</a>
+        )}
+        <Badge state={standing.tone} label={reason} />
       </div>
       <p>{message}</p>
       <p class="line muted">
@@ -99,21 +107,27 @@ export function Blockers({ state: { blockers, rollouts, sources } }: { state: St
     >
       <Rows {...blockers} row={row} first={FIRST_ROWS} />
       {blockers.total === 0 && (
-        <Empty sources={[sources.nodemaintenances, sources.evictionrequests]}>
-          No eviction is blocked.{waiting > 0 && ` Blocked or paused: ${count(waiting, "rollout")}.`}
+        <Empty sources={[sources.nodemaintenances, sources.evictionrequests, sources.nodes]}>
+          No eviction is {mayMissBlockers && "known to be "}blocked.
+          {evictions.total > 0 && ` In progress or waiting: ${count(evictions.total, "eviction")}.`}
+          {waiting > 0 && ` Blocked or paused: ${count(waiting, "rollout")}.`}
         </Empty>
       )}
+      {mayMissBlockers && <p class="more muted">Some nodes that other programs drain were not read.</p>}
     </Card>
   );
 }
 
 export function Evictions({ state: { evictions, sources } }: { state: State }) {
-  const row = ({ pod, interceptor, message, since }: Eviction) => (
+  const row = ({ pod, standing, interceptor, message, since }: Eviction) => (
     <li key={`${pod} ${since}`}>
-      <a href={`#pod/${pod}`}>{pod}</a>
+      <div class="line">
+        <a href={`#pod/${pod}`}>{pod}</a>
+        <StandingBadge standing={standing} />
+      </div>
       <p>{message}</p>
       <p class="line muted">
-        {interceptor ? `Active interceptor: ${interceptor}` : "Pending"}
+        {interceptor && `Active interceptor: ${interceptor}`}
         <Time at={since} />
       </p>
     </li>

@@ -2,6 +2,7 @@
 
 import { Component } from "preact";
 import { useState } from "preact/hooks";
+import type { Filter } from "./filter";
 import { count, number, words } from "./format";
 import type { Node, NodeState, Phase, State, Zone } from "./types";
 import { Card, Empty } from "./widgets";
@@ -56,24 +57,27 @@ function label(node: Node): string {
   return node.ready ? phase : `${phase} · not ready`;
 }
 
+const groupsOf = (node: Node) => [...node.maintenances, ...node.rollouts.map((one) => one.rollout)];
+
 export function Nodes({
   state,
-  search,
-  onSearch,
+  filter,
+  onFilter,
 }: {
   state: State;
-  search: string;
-  onSearch: (text: string) => void;
+  filter: Filter;
+  onFilter: (filter: Filter) => void;
 }) {
-  const [only, setOnly] = useState("");
+  const only = Object.hasOwn(ALL_SYMBOLS, filter.only) ? filter.only : "";
   const all = state.zones.flatMap((zone) => zone.nodes);
-  const text = search.trim().toLowerCase();
+  const text = filter.search.trim().toLowerCase();
+  // The whole name of a rollout or maintenance means only its nodes, although it may be a part of other names.
+  const isGroup = [...state.rollouts, ...state.maintenances].some((one) => one.name === text);
   const matches = (zone: Zone, node: Node) =>
     (!only || isIn(node, only)) &&
-    (node.name.includes(text) ||
-      zone.name.toLowerCase().includes(text) ||
-      node.maintenances.includes(text) ||
-      node.rollouts.some((one) => one.rollout === text));
+    (isGroup
+      ? node.name === text || groupsOf(node).includes(text)
+      : [node.name, zone.name.toLowerCase(), ...groupsOf(node)].some((name) => name.includes(text)));
   const zones = state.zones
     .map((zone) => ({ ...zone, nodes: zone.nodes.filter((node) => matches(zone, node)) }))
     .filter((zone) => zone.nodes.length > 0);
@@ -85,7 +89,7 @@ export function Nodes({
         type="button"
         class={name}
         aria-pressed={only === name}
-        onClick={() => setOnly(only === name ? "" : name)}
+        onClick={() => onFilter({ ...filter, only: only === name ? "" : name })}
       >
         <span class="symbol" aria-hidden="true">
           {symbol}
@@ -93,19 +97,19 @@ export function Nodes({
         {words(name)} <b>{number(all.filter((node) => isIn(node, name)).length)}</b>
       </button>
     ));
-  const filter = (
+  const field = (
     <input
       id="search"
       type="search"
       aria-label="Filter nodes"
       aria-keyshortcuts="/"
       placeholder="Node, zone, rollout or maintenance"
-      value={search}
-      onInput={(event) => onSearch(event.currentTarget.value)}
+      value={filter.search}
+      onInput={(event) => onFilter({ ...filter, search: event.currentTarget.value })}
     />
   );
   return (
-    <Card title="Nodes" total={all.length} tools={all.length > 0 && filter}>
+    <Card title="Nodes" total={all.length} tools={all.length > 0 && field}>
       {all.length > 0 && <div class="legend">{legend(SYMBOLS)}</div>}
       {(only in PHASES || all.some((node) => node.rollouts.length > 0)) && (
         <div class="legend">

@@ -1,39 +1,35 @@
 // What `explain` says about one pod.
 
 import { count, duration } from "./format";
-import type { Explanation, Turn } from "./types";
-import { Advices, Badge, Time } from "./widgets";
-
-function stateOf(pod: Explanation) {
-  if (pod.blocked && pod.state !== "LeftAlone") return "Blocked";
-  return pod.awaitsCaller || pod.state === "Intercepted" ? "Waiting" : pod.state;
-}
+import type { Explanation, Standing, Turn } from "./types";
+import { Advices, StandingBadge, Time } from "./widgets";
 
 const isFinished = (pod: Explanation) => pod.state === "Evicted" || pod.state === "Canceled";
 
-export function PodRow({ pod }: { pod: Explanation }) {
+export function PodRow({ pod, standing }: { pod: Explanation; standing?: Standing }) {
   const name = `${pod.namespace}/${pod.pod}`;
   return (
     <li>
       <div class="line">
         <a href={`#pod/${name}`}>{name}</a>
-        <Badge state={stateOf(pod)} />
+        {standing && <StandingBadge standing={standing} />}
       </div>
       <p>{pod.blocked?.message ?? pod.turns.find((turn) => turn.state === "Active")?.message}</p>
     </li>
   );
 }
 
-export function Pod({ pod }: { pod: Explanation }) {
+/** `standing` is absent for a blocker that is no pod. */
+export function Pod({ pod, standing }: { pod: Explanation; standing?: Standing }) {
   const { blocked } = pod;
   // The plugin's sentence about the only PDB says what the controller's does, and whether it can ever change.
   const message =
     blocked?.reason === "Budget" && pod.budgets?.length === 1 ? pod.budgets[0] : blocked?.message;
   return (
     <>
-      {pod.pod && (
+      {standing && (
         <p class="muted">
-          <Badge state={stateOf(pod)} /> {pod.workload}{" "}
+          <StandingBadge standing={standing} /> {pod.workload}{" "}
           {pod.node && (
             <>
               on <a href={`#node/${pod.node}`}>{pod.node}</a>
@@ -42,7 +38,7 @@ export function Pod({ pod }: { pod: Explanation }) {
         </p>
       )}
       {blocked && (
-        <div class={`notice ${stateOf(pod)}`}>
+        <div class={`notice ${standing?.tone ?? "Blocked"}`}>
           <p class="line">
             <b>{blocked.reason}</b>
             <Time at={blocked.since} />
@@ -72,7 +68,7 @@ export function Pod({ pod }: { pod: Explanation }) {
       {pod.requestedAt && (
         <>
           <h3>Timeline</h3>
-          <Timeline pod={pod} />
+          <Timeline pod={pod} isBlocked={standing?.tone === "Blocked"} />
         </>
       )}
       <Advices advice={pod.advice} />
@@ -80,7 +76,7 @@ export function Pod({ pod }: { pod: Explanation }) {
   );
 }
 
-function Timeline({ pod }: { pod: Explanation }) {
+function Timeline({ pod, isBlocked }: { pod: Explanation; isBlocked: boolean }) {
   return (
     <ol class="timeline" aria-label="Timeline">
       <li class="Done">
@@ -103,14 +99,14 @@ function Timeline({ pod }: { pod: Explanation }) {
         ))}
       </li>
       {pod.turns.map((turn) => (
-        <Step key={turn.name} turn={turn} pod={pod} />
+        <Step key={turn.name} turn={turn} pod={pod} isBlocked={isBlocked} />
       ))}
       {pod.outcome && <li class={pod.state}>{pod.outcome}</li>}
     </ol>
   );
 }
 
-function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
+function Step({ turn, pod, isBlocked }: { turn: Turn; pod: Explanation; isBlocked: boolean }) {
   const state = turn.state === "Active" && isFinished(pod) ? "Done" : turn.state;
   const isActive = state === "Active";
   const isRejected = isActive && pod.blocked && pod.state === "Evicting" && pod.failedAttempts > 0;
@@ -130,7 +126,7 @@ function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
     Canceled: "canceled",
   }[state];
   return (
-    <li class={isActive && pod.blocked ? "Blocked" : state}>
+    <li class={isActive && isBlocked ? "Blocked" : state}>
       <p class="line">
         <b>{turn.name}</b>
         <span class="muted">{label}</span>

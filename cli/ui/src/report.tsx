@@ -2,7 +2,7 @@
 
 import { useReport } from "./api";
 import type { Report } from "./types";
-import { Card } from "./widgets";
+import { Age, Card } from "./widgets";
 
 function Result({ heading, sections, totals, notes }: Report) {
   return (
@@ -25,7 +25,7 @@ function Result({ heading, sections, totals, notes }: Report) {
                   <td class="time">{length}</td>
                   <td>{node}</td>
                   <td class="time muted">{time}</td>
-                  <td>{cause}</td>
+                  <td class="cause">{cause}</td>
                 </tr>
               ))}
               {more > 0 && (
@@ -49,12 +49,13 @@ function Result({ heading, sections, totals, notes }: Report) {
   );
 }
 
-export function PastDrains() {
-  const { data, error } = useReport();
+export function PastDrains({ isDisconnected }: { isDisconnected: boolean }) {
+  const { data, at, error } = useReport();
   return (
     <Card title="Past drains" total={0}>
       <div class="check report">
-        {data && !error ? <Result {...data} /> : <p class="muted">{error ?? "Loading…"}</p>}
+        {data ? <Result {...data} /> : <p class="muted">{error ?? "Loading…"}</p>}
+        {data && (error || isDisconnected) && <Age verb="Read" at={at} error={!isDisconnected && error} />}
       </div>
     </Card>
   );

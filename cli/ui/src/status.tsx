@@ -39,6 +39,7 @@ export function Header({ state, outage }: Props) {
     <header>
       <img src="icon.svg" alt="" width="26" height="26" />
       <h1>Drydock</h1>
+      {state?.cluster && <b class="cluster">{state.cluster}</b>}
       <p class="summary">{state && !outage && summary(state)}</p>
       {state?.namespace && <span class="muted">Evictions of namespace {state.namespace} only</span>}
       <span class="muted">Read-only</span>

@@ -13,8 +13,24 @@ export type Node = {
   rollouts: { rollout: string; phase: Phase }[];
 };
 export type Zone = { name: string; nodes: Node[] };
-export type Blocker = { node: string; pod: string; reason: string; message: string; since: string | null };
-export type Eviction = { pod: string; interceptor: string | null; message: string; since: string | null };
+/** Where a pod's eviction stands, in the words of `explain`. `tone` is a class. */
+export type Standing = { words: string; tone: string };
+export type Blocker = {
+  maintenance: string | null;
+  standing: Standing;
+  node: string;
+  pod: string;
+  reason: string;
+  message: string;
+  since: string | null;
+};
+export type Eviction = {
+  standing: Standing;
+  pod: string;
+  interceptor: string | null;
+  message: string;
+  since: string | null;
+};
 export type OtherDrain = {
   node: string;
   drainer: string;
@@ -64,6 +80,8 @@ export type Rollout = {
 
 export type State = {
   revision: number;
+  /** The context. Empty without a kubeconfig. */
+  cluster: string;
   namespace: string | null;
   doctor: string;
   sources: Record<"nodes" | "nodemaintenances" | "evictionrequests" | "noderollouts", Source>;
@@ -74,6 +92,7 @@ export type State = {
   maintenances: Maintenance[];
   otherDrains: Oldest<OtherDrain>;
   blockers: Oldest<Blocker>;
+  mayMissBlockers: boolean;
   evictions: Oldest<Eviction>;
 };
 
@@ -107,7 +126,6 @@ export type Explanation = {
   askedBy: { name: string; maintenances?: string[]; user?: string; cause?: string; deadline?: string }[];
   turns: Turn[];
   blocked?: { reason: string; since?: string; message: string };
-  awaitsCaller?: boolean;
   cancellationNote?: string;
   ignoreBudgetsAfter?: string;
   failedAttempts: number;
@@ -121,6 +139,8 @@ export type Explanation = {
 
 export type Explained = {
   explanations: Explanation[];
+  /** One for each explanation. */
+  standings: Standing[];
   hidden: number;
   others: Explanation[];
   vanished: string[];

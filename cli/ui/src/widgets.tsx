@@ -3,10 +3,28 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { duration, number, words } from "./format";
-import type { Advice, Source } from "./types";
+import type { Advice, Source, Standing } from "./types";
 
 export function Badge({ state, label }: { state: string; label?: string }) {
   return <span class={`badge ${state}`}>{label ?? words(state)}</span>;
+}
+
+export function StandingBadge({ standing: { words, tone } }: { standing: Standing }) {
+  return <Badge state={tone} label={words.charAt(0).toUpperCase() + words.slice(1)} />;
+}
+
+/** How old some data are. The banner explains an outage, so the cause of a failed update is shown only without one. */
+export function Age({ verb, at, error }: { verb: string; at?: string; error?: string | false }) {
+  return (
+    <>
+      {at && (
+        <p class="muted">
+          {verb} <Time at={at} /> ago.
+        </p>
+      )}
+      {error && <p class="notice Blocked lines">{error}</p>}
+    </>
+  );
 }
 
 /** The time since `at`, or until it. */

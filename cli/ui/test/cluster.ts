@@ -24,7 +24,7 @@ export async function sh(line: string, input?: string) {
   return (await running).stdout.trim();
 }
 
-function start(program: string, ...args: string[]) {
+export function start(program: string, ...args: string[]) {
   const child = spawn(program, args, { env, stdio: ["ignore", "pipe", "inherit"] });
   process.on("exit", () => child.kill());
   return child;
@@ -39,6 +39,9 @@ export async function startUi(...flags: string[]) {
   const child = start("kubectl", "drydock", "ui", ...flags);
   return { url: await firstOutput(child), stop: () => child.kill("SIGINT") };
 }
+
+export type Ui = Awaited<ReturnType<typeof startUi>>;
+export type Relay = Awaited<ReturnType<typeof startRelay>>;
 
 /** A connection to the test's API server that can be cut. */
 export async function startRelay() {
@@ -124,6 +127,7 @@ export async function populate() {
   await sh(`set -e
     kubectl create clusterrolebinding operator --clusterrole=drydock-node-operator --user=operator
     kubectl create namespace shop
+    kubectl label namespace shop bridged=yes
     kubectl create -n shop rolebinding developer --clusterrole=view --user=developer
     kubectl wait -n shop --timeout=2m --for=create serviceaccount/default`);
   const items = [
@@ -176,6 +180,38 @@ export async function startLargeCluster() {
   };
   await Promise.all([..."abcde"].map(fill));
   return flag;
+}
+
+/** A running pod of `shop` on this node, with the label `app`. */
+export async function runPod(name: string, nodeName: string) {
+  await sh(
+    `kubectl create -n shop -f - && kubectl wait -n shop pod/${name} --for=condition=Ready`,
+    JSON.stringify(pod(name, nodeName)),
+  );
+}
+
+/** A hook for one pod of the app at a time, whose Job kwok leaves alone. */
+export async function createJobHook(app: string) {
+  const template = { spec: { restartPolicy: "Never", containers, schedulerName: "nobody" } };
+  const items = [
+    {
+      apiVersion: "batch/v1",
+      kind: "CronJob",
+      metadata: { name: app },
+      spec: { schedule: "@yearly", suspend: true, jobTemplate: { spec: { template } } },
+    },
+    {
+      apiVersion: "coordination.k8s.io/v1alpha3",
+      kind: "EvictionHook",
+      metadata: { name: app },
+      spec: { podSelector: { matchLabels: { app } }, job: { fromCronJob: app }, timeoutSeconds: 3600 },
+    },
+  ];
+  await sh("kubectl create -n shop -f -", JSON.stringify({ apiVersion: "v1", kind: "List", items }));
+  await sh(
+    "kubectl create -n shop rolebinding jobs --clusterrole=drydock-job-runner --serviceaccount=drydock-system:drydock-controller",
+  );
+  await sh(`kubectl wait -n shop evictionhook/${app} --for=condition=Accepted`);
 }
 
 /** Writes a message as the interceptor of kafka-2. */

@@ -1,76 +1,20 @@
-// Follows a drain and a rollout in headless Chromium. DRYDOCK_SCREENSHOTS names a directory for pictures of the steps.
+// Follows a drain and a rollout.
 
 import assert from "node:assert/strict";
-import { chromium, type Locator } from "playwright-core";
-import { PATIENCE_MS, populate, report, sh, startLargeCluster, startRelay, startUi } from "./cluster";
-
-const browser = await chromium.launch({
-  executablePath: await sh("command -v chromium"),
-  args: [
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-proxy-server",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-  ],
-});
-const page = await browser.newPage({
-  viewport: { width: 1440, height: 864 },
-  deviceScaleFactor: 1.5,
-  permissions: ["clipboard-read", "clipboard-write"],
-});
-page.setDefaultTimeout(PATIENCE_MS);
-
-const faults: string[] = [];
-page.on("pageerror", (error) => faults.push(error.message));
-page.on(
-  "console",
-  (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()),
-);
-page.on(
-  "request",
-  (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()),
-);
-
-const region = (name: string) => page.getByRole("region", { name });
-const link = (name: string) => page.getByRole("link", { name });
-const details = page.getByRole("complementary");
-const header = page.getByRole("banner");
-const alert = page.getByRole("alert");
-const shows = (where: Locator, text: string | RegExp) => where.filter({ hasText: text }).first().waitFor();
-const focused = (what: Locator) => what.and(page.locator(":focus"));
-
-async function tabTo(target: Locator) {
-  await target.waitFor();
-  for (let presses = 0; (await focused(target).count()) === 0; presses++) {
-    assert(presses < 30, `Tab does not reach ${target}`);
-    await page.keyboard.press("Tab");
-  }
-}
-
-/** No card scrolls, no text is cut off, and no word of a command or of advice that fits into a line is broken. */
-async function nothingIsClipped() {
-  const clipped = await page.evaluate(() => {
-    const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
-    const overflows = (one: HTMLElement) =>
-      one.scrollWidth > one.clientWidth + 1 || one.scrollHeight > one.clientHeight + 1;
-    const isBroken = (word: HTMLElement) => word.textContent.length < 40 && word.offsetHeight > 30;
-    return [
-      ...all("main .card, .rows p, .member > .message").filter(overflows),
-      ...all(".word").filter(isBroken),
-    ].map((one) => one.textContent);
-  });
-  assert.deepEqual(clipped, []);
-}
-
-async function screenshot(name: string) {
-  await nothingIsClipped();
-  const directory = process.env.DRYDOCK_SCREENSHOTS;
-  if (!directory) return;
-  for (const colorScheme of ["dark", "light"] as const) {
-    await page.emulateMedia({ colorScheme });
-    await page.screenshot({ path: `${directory}/${name}-${colorScheme}.png` });
-  }
-}
+import {
+  alert,
+  details,
+  focused,
+  header,
+  link,
+  outage,
+  page,
+  region,
+  screenshot,
+  shows,
+  tabTo,
+} from "./browser";
+import { type Relay, report, sh, startLargeCluster, startUi, type Ui } from "./cluster";
 
 async function aDrainAppearsLive() {
   await shows(header, "Nothing is being drained");
@@ -127,7 +71,7 @@ async function missingPermissionsAreNamed() {
   await page.goto((await startUi("--as=developer", "--namespace=shop")).url);
   await shows(alert, "no permission to watch nodes, nodemaintenances, noderollouts.");
   await link("shop/postgres-0").click();
-  await shows(details, "kubectl get pdb postgres");
+  await shows(details, "kubectl --as=developer get pdb postgres");
   await screenshot("forbidden");
 }
 
@@ -140,7 +84,9 @@ async function theKeyboardReachesACommandThatUnblocks() {
   await tabTo(details.locator(".command", { hasText: "patch pdb" }).first().getByRole("button"));
   await page.keyboard.press("Enter");
   await shows(details, "Copied");
-  const command = await page.evaluate(() => navigator.clipboard.readText());
+  // The page's user may not change the PDB, so the administrator runs the command.
+  const copied = await page.evaluate(() => navigator.clipboard.readText());
+  const command = copied.replace(/ --(server|as)=\S+/g, "");
   assert((await sh("kubectl drydock explain shop/postgres-0")).includes(command));
   await page.keyboard.press("Escape");
   await focused(link("worker-a03:")).waitFor();
@@ -151,9 +97,9 @@ async function theKeyboardReachesACommandThatUnblocks() {
   await page.getByRole("searchbox").clear();
 }
 
-async function itCatchesUpAfterAnOutage() {
+async function itCatchesUpAfterAnOutage(relay: Relay) {
   relay.setUp(false);
-  await shows(alert, /Disconnected.*the cluster cannot be reached/);
+  await shows(outage, /Disconnected.*the cluster cannot be reached/);
   await link("worker-c03: Blocked").waitFor();
   await screenshot("disconnected");
   await sh("kubectl delete -n shop deployment/checkout pod/kafka-2 pod/redis-0");
@@ -166,7 +112,7 @@ async function itCatchesUpAfterAnOutage() {
   await link("worker-a03: Ready").waitFor();
 }
 
-async function aRolloutShowsItsPhasesAndWhyItWaits() {
+async function aRolloutShowsItsPhasesAndWhyItWaits(ui: Ui) {
   const markup = "<script>alert(3)</script>";
   const rollouts = region("Rollouts");
   await page.setViewportSize({ width: 1440, height: 1060 });
@@ -285,30 +231,19 @@ async function fiveThousandNodesStayUsable() {
   assert.equal(await page.locator(".grid a").count(), 1);
 }
 
-await populate();
-const relay = await startRelay();
-const ui = await startUi("--as=operator", `--server=${relay.url}`);
-try {
+export async function itFollowsADrain(ui: Ui, relay: Relay) {
   await page.goto(ui.url);
   await aDrainAppearsLive();
   await markupStaysText();
   await missingPermissionsAreNamed();
   await page.goto(ui.url);
   await theKeyboardReachesACommandThatUnblocks();
-  await itCatchesUpAfterAnOutage();
-  await aRolloutShowsItsPhasesAndWhyItWaits();
+  await itCatchesUpAfterAnOutage(relay);
+  await aRolloutShowsItsPhasesAndWhyItWaits(ui);
   await anotherProgramsDrainIsShownAndReported();
   await theBarOfOneNodeCountsItsPods();
   await aNodeWhoseMaintenanceHasVanishedIsNamed();
   ui.stop();
-  await shows(alert, "kubectl drydock ui does not respond");
+  await shows(outage, "kubectl drydock ui does not respond");
   await fiveThousandNodesStayUsable();
-  assert.deepEqual(faults, []);
-} catch (error) {
-  console.error(faults, await page.locator("body").innerText());
-  throw error;
-} finally {
-  await browser.close();
 }
-console.log("done");
-process.exit();

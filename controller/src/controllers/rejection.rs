@@ -1,8 +1,9 @@
 //! Builds the message about a failed eviction, for the status of an EvictionRequest. The message goes into the entry of the
 //! interceptor that called the eviction API. Pure functions.
 
+use drydock_drain::explain::REJECTION_PREFIX as PREFIX;
+
 /// What precedes the cause.
-const PREFIX: &str = "Could not evict the pod: ";
 /// What follows the cause, before the number of failed attempts.
 const SUFFIX: &str = ", number of retries: ";
 /// What precedes the names of the PDBs in the cause.

@@ -147,7 +147,7 @@ impl PodAdviser<'_> {
             | Reason::BudgetNotObserved
             | Reason::BudgetNotComputable => self
                 .deadlock()
-                .chain(self.awaited_surge())
+                .chain(self.awaited_surge(reason))
                 .chain(budget::advice(self.facts, reason))
                 .collect(),
             Reason::Webhook => vec![with_command(text::ASK_ABOUT_WEBHOOK, GET_ADMISSION)],
@@ -523,9 +523,14 @@ impl PodAdviser<'_> {
     }
 
     /// The advice for a pod that a PDB blocks while the pod's surge is still in progress.
-    fn awaited_surge(&self) -> Vec<Advice> {
-        if self.explanation.state != PodEvictionState::Intercepted || !budget::has_tried_surge(self.facts) {
+    fn awaited_surge(&self, reason: Reason) -> Vec<Advice> {
+        let is_intercepted = self.explanation.state == PodEvictionState::Intercepted;
+        // With any other reason, the PDB's numbers are not what rejects the eviction.
+        if !is_intercepted || !budget::has_tried_surge(self.facts) || reason != Reason::Budget {
             return Vec::new();
+        }
+        if let Some(why) = budget::why_no_surge_opens(self.facts) {
+            return vec![text_only(format!("No surge can open this PDB: {why}."))];
         }
         let look = self.describe_pod(
             "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the obstacle that the \

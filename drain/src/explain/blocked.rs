@@ -33,7 +33,9 @@ pub struct Blocked {
 
 /// What blocks the pod; `None` if no blocker is known.
 pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Blocked> {
-    let reported = reported_by_maintenance(facts);
+    // The statuses lag behind the pod's deletion, and stay as they are while the controller is down.
+    let is_current = |reason: &str| state != PodEvictionState::Terminating || !is_before_deletion(reason);
+    let reported = reported_by_maintenance(facts).filter(|one| is_current(&one.reason));
     if matches!(state, PodEvictionState::Evicted | PodEvictionState::Canceled) {
         // Keep the maintenance's blocker if the pod still runs: such a pod can block a drain although its request has finished.
         return reported.filter(|_| facts.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)));
@@ -60,7 +62,7 @@ pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Bloc
     }
     if let Some(condition) = status.and_then(|status| {
         let mut conditions = status.conditions.iter();
-        conditions.find(|condition| condition.type_ == BLOCKED)
+        conditions.find(|one| one.type_ == BLOCKED && (one.status != "True" || is_current(&one.reason)))
     }) {
         return (condition.status == "True").then(|| Blocked {
             reason: condition.reason.clone(),
@@ -81,6 +83,27 @@ pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Bloc
         PodEvictionState::Evicting => eviction_rejection(facts, status?),
         _ => None,
     })
+}
+
+/// Whether the reason keeps a pod from being evicted, and so says nothing about a pod that is terminating.
+fn is_before_deletion(reason: &str) -> bool {
+    use Reason::{EvictionFailed, HookFailed, HookJobPending, HookSlot, NotDeleting, Throttled, Webhook};
+    use Reason::{ReplacementNotReady, ReplacementUnschedulable};
+    Reason::is_by_budget(reason)
+        || matches!(
+            Reason::parse(reason),
+            Some(
+                Webhook
+                    | Throttled
+                    | EvictionFailed
+                    | NotDeleting
+                    | HookSlot
+                    | HookJobPending
+                    | HookFailed
+                    | ReplacementNotReady
+                    | ReplacementUnschedulable
+            )
+        )
 }
 
 /// Whether the request was restored from a backup, and is still unconfirmed. The status of such a request may be as old as the

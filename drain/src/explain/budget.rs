@@ -7,11 +7,12 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
-use super::Facts;
 use super::order::is_drydock;
 use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
+use super::{Facts, no_surge};
 use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::hints::DOCTOR;
+use crate::surge::{self, Detachment};
 use crate::workloads::owner;
 use crate::{operators, pod_fields, pods, readiness, shell};
 
@@ -277,6 +278,22 @@ pub(super) fn has_tried_surge(facts: &Facts<'_>) -> bool {
             && entry.activation_time.is_some()
             && entry.completion_time.is_none()
     })
+}
+
+/// Why one extra pod will not make the pod's PDB allow the eviction, as a clause. `None` if it may.
+pub(super) fn why_no_surge_opens(facts: &Facts<'_>) -> Option<&'static str> {
+    let pod = facts.pod?;
+    let budget = *budgets::of_pod(pod, facts.budgets).first()?;
+    let detachment = Detachment::of(&pod.metadata);
+    if surge::never_allows(budget) && detachment.is_none() && !no_surge::is_surgeable(facts) {
+        return Some("it forbids every disruption, so Drydock starts no extra pod");
+    }
+    let mut others = facts.related.neighbours.iter();
+    let has_extra = detachment.is_some_and(|one| others.any(|other| one.is_replacement(&other.metadata)));
+    let status = budget.status.as_ref()?;
+    let with_extra = status.expected_pods?.saturating_add((!has_extra).into());
+    (with_extra <= status.desired_healthy?)
+        .then_some("it requires so many pods that one extra pod is not enough")
 }
 
 /// The advice to lower the PDB so that one of its `healthy` pods can be evicted. The text says how many pods then stay ready.

@@ -153,3 +153,21 @@ pub(super) fn interceptor_progress(
         })
         .collect()
 }
+
+/// How the message of an interceptor begins whose call of the eviction API has failed.
+pub const REJECTION_PREFIX: &str = "Could not evict the pod: ";
+
+/// Whether the status shows that the pod's deletion has begun. The controller keeps its last rejection as the interceptor's
+/// message, but then ends the condition `Blocked`.
+#[must_use]
+pub fn is_accepted(status: &EvictionRequestStatus) -> bool {
+    let mut attempts = status.pod_eviction_status.iter();
+    let has_no_retry = attempts.any(|one| one.last_attempt_time.is_some() && one.next_attempt_time.is_none());
+    let mut reports = status.interceptors.iter();
+    !status.is_condition_true(BLOCKED)
+        && reports.any(|one| {
+            !deadlines::delays_eviction(&one.name)
+                && status.active_interceptors.contains(&one.name)
+                && (one.message.starts_with(REJECTION_PREFIX) || (one.message.is_empty() && has_no_retry))
+        })
+}

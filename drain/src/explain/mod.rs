@@ -45,7 +45,9 @@ use serde_json::Value;
 pub use self::blocked::Blocked;
 pub use self::cancellation::why_not_cancelable;
 pub use self::hook_failure::{HookFailure, blocked_since};
-pub use self::interceptor_progress::{InterceptorPhase, InterceptorProgress, is_postponed};
+pub use self::interceptor_progress::{
+    InterceptorPhase, InterceptorProgress, REJECTION_PREFIX, is_accepted, is_postponed,
+};
 pub use self::neighbours::neighbour_filter;
 pub(crate) use self::order::{is_drydock, why_it_stays};
 pub use self::replacement::awaited_pod;
@@ -56,7 +58,7 @@ use crate::returned_pods::was_evicted_long_ago;
 use crate::surge::{Detachment, SurgeMode};
 use crate::times::timestamp;
 use crate::workloads::Workloads;
-use crate::{pod_fields, pods, taints};
+use crate::{leaves_last, pod_fields, pods, taints};
 
 /// What is known about a pod. The pod's name comes from `pod`, or else from `request`.
 #[derive(Debug, Clone, Copy)]
@@ -248,6 +250,26 @@ pub struct Explanation {
 }
 
 impl Explanation {
+    /// Drops what the request still says about the rejections and waits of an eviction that has since happened.
+    fn forget_past_obstacles(&mut self) {
+        if !matches!(
+            self.state,
+            PodEvictionState::Terminating | PodEvictionState::Evicted
+        ) {
+            return;
+        }
+        self.next_attempt = None;
+        for turn in &mut self.turns {
+            if !deadlines::delays_eviction(&turn.name)
+                && [REJECTION_PREFIX, leaves_last::MESSAGE_PREFIX]
+                    .iter()
+                    .any(|start| turn.message.starts_with(start))
+            {
+                turn.message.clear();
+            }
+        }
+    }
+
     /// Drops the advice to run `explain` on the pod's node, for a user who is already doing that.
     pub fn omit_node_advice(&mut self) {
         let see_node = advice::see_node(&self.node);
@@ -317,6 +339,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
             .map_or_else(Vec::new, pod_fields::do_not_evict_annotations),
         advice: Vec::new(),
     };
+    explanation.forget_past_obstacles();
     if explanation.blocked.is_none() {
         explanation.blocked = other_drainer::blocked(facts, &explanation);
     }

@@ -54,8 +54,13 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     }
 }
 
+/// Whether the pod is surged once it is ready.
+pub(super) fn is_surgeable(facts: &Facts<'_>) -> bool {
+    matches!(method(facts), Some(Ok(SurgeMethod::Surge)))
+}
+
 pub(super) fn allows_surge(facts: &Facts<'_>) -> bool {
-    facts.pod.is_some_and(pod_fields::is_ready) && matches!(method(facts), Some(Ok(SurgeMethod::Surge)))
+    facts.pod.is_some_and(pod_fields::is_ready) && is_surgeable(facts)
 }
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {

@@ -21,3 +21,29 @@ fn a_pod_is_not_stuck_as_soon_as_its_grace_period_ends() {
     ended_at("2026-01-01T00:09:55Z").says("has just ended", "describe pod");
     ended_at("2026-01-01T00:09:00Z").says("describe pod", "Wait:");
 }
+
+#[test]
+fn a_terminating_pod_is_no_longer_blocked_by_the_pdb_that_rejected_its_eviction() {
+    let rejection = "Could not evict the pod: blocked by PodDisruptionBudget db, number of retries: 3.";
+    for conditions in [json!([]), blocked("Budget", rejection)] {
+        let is_current = conditions == json!([]);
+        let request = request(
+            2,
+            &json!({
+                "conditions": conditions,
+                "interceptors": [{"name": IMPERATIVE_EVICTION, "message": rejection}],
+                "podEvictionStatus": {"failedAPIEvictionCounter": 3, "nextAttemptTime": "2026-01-01T00:10:09Z"},
+            }),
+        );
+        assert_eq!(
+            Standing::of_request(&request) == Standing::Terminating,
+            is_current
+        );
+        let deleted = pod(&json!({"/metadata/deletionTimestamp": "2026-01-01T00:10:20Z"}));
+        let mut scene = Scene::new(Some(deleted), Some(request));
+        let blocker = json!({"node": "node-a", "namespace": "shop", "pod": "db-0", "reason": "Budget", "message": rejection});
+        scene.maintenances = vec![maintenance(&json!([blocker]))];
+        scene.says(": terminating\n", "Could not evict");
+        scene.says("grace period ends in 20s", "rejected");
+    }
+}

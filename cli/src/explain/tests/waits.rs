@@ -1,5 +1,7 @@
 //! Tests that `explain` does not present an ordinary wait as a fault.
 
+use drydock_drain::leaves_last;
+
 use super::*;
 
 #[test]

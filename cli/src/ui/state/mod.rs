@@ -22,6 +22,7 @@ use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::restored;
 use crate::rollout::advice::RolloutExplanation;
 use crate::same_cluster::SameCluster;
+use crate::standing::Standing;
 
 /// The most rows that the browser gets in each of these lists: blockers, evictions, and other programs' drains.
 const MAX_ROWS: usize = 200;
@@ -36,9 +37,20 @@ pub(crate) struct State<'a> {
     rollouts: Vec<RolloutExplanation>,
     maintenances: Vec<Maintenance>,
     other_drains: Oldest<OtherDrain<'a>>,
-    blockers: Oldest<DrainBlocker>,
+    blockers: Oldest<ShownBlocker<'a>>,
+    /// Whether the blockers on some nodes that other programs drain are not known.
+    may_miss_blockers: bool,
     /// The evictions that are not among the blockers.
     evictions: Oldest<Cow<'a, Eviction>>,
+}
+
+#[derive(Serialize)]
+struct ShownBlocker<'a> {
+    /// The maintenance that reports the blocker, if one does.
+    maintenance: Option<&'a str>,
+    standing: Standing,
+    #[serde(flatten)]
+    blocker: DrainBlocker,
 }
 
 #[derive(Serialize)]
@@ -121,38 +133,13 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
         .collect();
     maintenances.sort_by_key(|one| (one.phase, Reverse(one.since)));
 
-    // Remove duplicate blockers: maintenances that share a node report the same ones.
-    let mut seen = BTreeSet::new();
-    let reported = snapshots.iter().flat_map(|one| &one.blockers);
-    let named: BTreeSet<&str> = reported.clone().map(|one| one.pod.as_str()).collect();
-    let mut blockers: Vec<DrainBlocker> = reported
-        .filter(|one| seen.insert((&one.node, &one.pod, &one.reason)))
-        .cloned()
-        .collect();
-    take_times_from_requests(&mut blockers, cache);
-    let mut evictions: Vec<Cow<'a, Eviction>> = Vec::new();
-    for eviction in cache
-        .requests
-        .values()
-        .filter(|one| !named.contains(one.pod.as_str()))
-    {
-        match eviction.blocked.clone() {
-            None => evictions.push(Cow::Borrowed(eviction)),
-            Some(blocked) => blockers.push(DrainBlocker {
-                node: String::new(),
-                pod: eviction.pod.clone(),
-                reason: blocked.reason,
-                message: blocked.message,
-                since: blocked.since,
-            }),
-        }
-    }
-    let (waits, blockers): (Vec<DrainBlocker>, Vec<DrainBlocker>) = blockers
-        .into_iter()
-        .partition(|one| is_routine(&one.reason) && !one.pod.is_empty());
-    evictions.extend(waits.into_iter().map(|one| Cow::Owned(Eviction::from(one))));
+    let (blockers, evictions) = blockers_and_evictions(cache, &snapshots);
     let nodes: Vec<_> = cache.nodes.values().collect();
-    let others = OtherDrain::all(&nodes, &cache.left_by_others, &blockers);
+    let others = OtherDrain::all(
+        &nodes,
+        &cache.left_by_others,
+        blockers.iter().map(|one| &one.blocker),
+    );
     let memberships = rollouts::memberships(cache.rollouts.values(), &nodes);
     State {
         sources: Sources {
@@ -171,26 +158,85 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
         rollouts: rollouts::explained(cache.rollouts.values(), &nodes, same_cluster, now),
         maintenances,
         other_drains: Oldest::of(others, |one| one.since),
-        blockers: Oldest::of(blockers, |one| one.since),
+        blockers: Oldest::of(blockers, |one| one.blocker.since),
+        may_miss_blockers: cache.other_blockers.is_partial,
         evictions: Oldest::of(evictions, |one| one.since),
     }
 }
 
-/// Takes a blocker's start time from the pod's EvictionRequest, if both give the same reason. The EvictionRequest's time covers
-/// the whole wait, whereas the time in the maintenance's status restarts with each retry of an EvictionHook.
-fn take_times_from_requests(blockers: &mut [DrainBlocker], cache: &Cache) {
-    let requests = cache.requests.values();
-    let blocked: BTreeMap<_, _> = requests
-        .filter_map(|one| Some((&one.pod, one.blocked.as_ref()?)))
-        .collect();
-    for blocker in blockers {
-        if let Some(own) = blocked
-            .get(&blocker.pod)
-            .filter(|own| own.reason == blocker.reason)
-        {
-            blocker.since = own.since;
+/// Lists each pod once, as blocked or as an eviction in progress. `snapshots` are those of the cached maintenances, in order.
+fn blockers_and_evictions<'a>(
+    cache: &'a Cache,
+    snapshots: &[DrainSnapshot],
+) -> (Vec<ShownBlocker<'a>>, Vec<Cow<'a, Eviction>>) {
+    let requests: BTreeMap<&String, &Eviction> = cache.requests.values().map(|one| (&one.pod, one)).collect();
+    let of_maintenances = cache
+        .maintenances
+        .values()
+        .zip(snapshots)
+        .flat_map(|(object, snapshot)| {
+            let name = object.metadata.name.as_deref();
+            snapshot.blockers.iter().map(move |one| (name, one))
+        });
+    let of_others = cache.other_blockers.pods.iter().filter(|one| {
+        // The watch is ahead of the poll, so prefer what the request says.
+        requests
+            .get(&one.pod)
+            .is_none_or(|request| request.blocked.is_none())
+    });
+    let (mut seen, mut named, mut blockers) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for (maintenance, one) in of_maintenances.chain(of_others.map(|one| (None, one))) {
+        // Maintenances that share a node report the same blockers.
+        let own = maintenance.filter(|_| one.node.is_empty() && one.pod.is_empty());
+        if !seen.insert((own, &one.node, &one.pod, &one.reason)) {
+            continue;
+        }
+        named.insert(&one.pod);
+        // The request's time covers the whole wait, whereas the maintenance's restarts with each retry of an EvictionHook.
+        let condition = requests
+            .get(&one.pod)
+            .and_then(|request| request.blocked.as_ref());
+        let since = condition
+            .filter(|own| own.reason == one.reason)
+            .map_or(one.since, |own| own.since);
+        let blocker = DrainBlocker { since, ..one.clone() };
+        blockers.push(ShownBlocker {
+            maintenance,
+            standing: Standing::of_reason(&one.reason),
+            blocker,
+        });
+    }
+    let mut evictions = Vec::new();
+    for eviction in cache.requests.values().filter(|one| !named.contains(&one.pod)) {
+        match eviction.blocked.clone() {
+            None if cache.other_blockers.terminating.contains(&eviction.pod) => {
+                let mut own = eviction.clone();
+                own.standing = Standing::Terminating;
+                evictions.push(Cow::Owned(own));
+            }
+            None => evictions.push(Cow::Borrowed(eviction)),
+            Some(blocked) => blockers.push(ShownBlocker {
+                maintenance: None,
+                standing: Standing::of_reason(&blocked.reason),
+                blocker: DrainBlocker {
+                    node: String::new(),
+                    pod: eviction.pod.clone(),
+                    reason: blocked.reason,
+                    message: blocked.message,
+                    since: blocked.since,
+                },
+            }),
         }
     }
+    let is_wait =
+        |one: &mut ShownBlocker<'_>| one.standing == Standing::Waiting && !one.blocker.pod.is_empty();
+    for ShownBlocker { blocker, .. } in blockers.extract_if(.., is_wait) {
+        let request = requests.get(&blocker.pod);
+        let mut wait = Eviction::from(blocker);
+        wait.interceptor = request.and_then(|one| one.interceptor.clone());
+        evictions.push(Cow::Owned(wait));
+    }
+    (blockers, evictions)
 }
 
 fn maintenance(object: &NodeMaintenance, snapshot: &DrainSnapshot, drains: &[&DrainRecord]) -> Maintenance {

@@ -28,8 +28,12 @@ pub(super) struct OtherDrain<'a> {
 }
 
 impl<'a> OtherDrain<'a> {
-    pub(super) fn all(nodes: &[&'a Node], left: &PodsLeft, blockers: &[DrainBlocker]) -> Vec<Self> {
-        let blocked = blockers.iter().map(|one| &one.pod).collect();
+    pub(super) fn all<'b>(
+        nodes: &[&'a Node],
+        left: &PodsLeft,
+        blockers: impl Iterator<Item = &'b DrainBlocker>,
+    ) -> Vec<Self> {
+        let blocked = blockers.map(|one| &one.pod).collect();
         nodes
             .iter()
             .filter_map(|node| Self::of(node, left, &blocked))

@@ -122,7 +122,7 @@ fn each_unfinished_pod_is_listed_once_and_the_oldest_blocker_first() {
     }
     let Oldest { items, total } = state(&cache, &SameCluster::default(), Timestamp::UNIX_EPOCH).blockers;
     assert_eq!(
-        (items[0].pod.as_str(), items.len(), total),
+        (items[0].blocker.pod.as_str(), items.len(), total),
         ("shop/z", MAX_ROWS, MAX_ROWS + 3)
     );
 }

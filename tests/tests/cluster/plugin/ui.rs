@@ -1,13 +1,15 @@
-//! The web page in headless Chromium, through a real drain and a rollout. The steps are in `cli/ui/test/drain.ts`.
+//! The web page in headless Chromium, through a real drain and a rollout. The steps are in `cli/ui/test`.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{ControlPlane, Drydock, Options, own_binaries};
+use drydock_tests::cluster::{Options, own_binaries};
 use tokio::process::Command;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::fixture::repository;
+use crate::bridge::bridged_scope;
+use crate::fixture::{Cluster, repository};
 
 async fn run(command: &mut Command) -> Result<String> {
     let output = timeout(Duration::from_mins(15), command.kill_on_drop(true).output())
@@ -18,15 +20,17 @@ async fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-#[tokio::test]
-#[ignore = "slow: make test-all"]
-async fn the_web_page_follows_a_drain() -> Result<()> {
-    let driver = run(Command::new(repository()?.join("cli/ui/run.sh")).arg("driver")).await?;
-    // Its own cluster, because the page shows all of it.
-    let plane = ControlPlane::start(Options::default()).await?;
-    let _drydock = Drydock::start(&plane).await?;
-    let kubectl = plane.admin();
+/// Runs these steps. The page shows all of a cluster, so they need one of their own.
+async fn browse(cluster: &Cluster, steps: &str) -> Result<()> {
+    let driver = {
+        // Two builds would replace each other's files.
+        static BUILD: Mutex<()> = Mutex::const_new(());
+        let _build = BUILD.lock().await;
+        run(Command::new(repository()?.join("cli/ui/run.sh")).arg("driver")).await?
+    };
+    let kubectl = cluster.control_plane().admin();
     let printed = run(Command::new(driver.trim())
+        .arg(steps)
         .env("DRYDOCK_BIN_DIR", own_binaries().await?)
         .env("KUBECTL", &kubectl.binary)
         .env("KUBECONFIG", &kubectl.kubeconfig)
@@ -36,4 +40,18 @@ async fn the_web_page_follows_a_drain() -> Result<()> {
     .await?;
     assert_eq!(printed, "done\n");
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_web_page_follows_a_drain() -> Result<()> {
+    browse(&Cluster::start(Options::default()).await?, "drain").await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_web_page_says_what_the_plugin_says() -> Result<()> {
+    let cluster = Cluster::start(Options::default()).await?;
+    bridged_scope(&cluster, "bridged").await?.remove().await?;
+    browse(&cluster, "views").await
 }

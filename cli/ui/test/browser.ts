@@ -1,0 +1,75 @@
+// Headless Chromium, and what the steps of the browser tests share. DRYDOCK_SCREENSHOTS names a directory for pictures of the steps.
+
+import assert from "node:assert/strict";
+import { chromium, type Locator } from "playwright-core";
+import { PATIENCE_MS, sh } from "./cluster";
+
+export const browser = await chromium.launch({
+  executablePath: await sh("command -v chromium"),
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+});
+export const page = await browser.newPage({
+  viewport: { width: 1440, height: 864 },
+  deviceScaleFactor: 1.5,
+  permissions: ["clipboard-read", "clipboard-write"],
+});
+page.setDefaultTimeout(PATIENCE_MS);
+
+export const faults: string[] = [];
+page.on("pageerror", (error) => faults.push(error.message));
+page.on(
+  "console",
+  (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()),
+);
+page.on(
+  "request",
+  (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()),
+);
+
+export const region = (name: string) => page.getByRole("region", { name });
+export const link = (name: string) => page.getByRole("link", { name });
+export const details = page.getByRole("complementary");
+export const header = page.getByRole("banner");
+export const alert = page.getByRole("alert");
+export const outage = alert.locator(".Disconnected");
+export const shows = (where: Locator, text: string | RegExp) =>
+  where.filter({ hasText: text }).first().waitFor();
+export const focused = (what: Locator) => what.and(page.locator(":focus"));
+
+export async function tabTo(target: Locator) {
+  await target.waitFor();
+  for (let presses = 0; (await focused(target).count()) === 0; presses++) {
+    assert(presses < 30, `Tab does not reach ${target}`);
+    await page.keyboard.press("Tab");
+  }
+}
+
+/** No card scrolls, no text is cut off, and no word of a command or of advice that fits into a line is broken. */
+async function nothingIsClipped() {
+  const clipped = await page.evaluate(() => {
+    const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
+    const overflows = (one: HTMLElement) =>
+      one.scrollWidth > one.clientWidth + 1 || one.scrollHeight > one.clientHeight + 1;
+    const isBroken = (word: HTMLElement) => word.textContent.length < 40 && word.offsetHeight > 30;
+    return [
+      ...all("main .card, .rows p, .member > .message").filter(overflows),
+      ...all(".word").filter(isBroken),
+    ].map((one) => one.textContent);
+  });
+  assert.deepEqual(clipped, []);
+}
+
+export async function screenshot(name: string) {
+  await nothingIsClipped();
+  const directory = process.env.DRYDOCK_SCREENSHOTS;
+  if (!directory) return;
+  for (const colorScheme of ["dark", "light"] as const) {
+    await page.emulateMedia({ colorScheme });
+    await page.screenshot({ path: `${directory}/${name}-${colorScheme}.png` });
+  }
+}
