@@ -192,8 +192,8 @@ impl Engine {
         self.db.cf_handle(name).ok_or(EngineError::MissingFamily(name))
     }
 
-    /// Writes all steps or none, to the log and to memory; durably if `sync`. Returns the size of the batch. An engine that cannot
-    /// keep up writes nothing ([`EngineError::Stalled`]).
+    /// Writes all steps or none, to the log and to memory; durably if `sync`. Returns the size of the batch. An engine that slows
+    /// writes down makes this wait. One that has stopped them writes nothing ([`EngineError::Stalled`]).
     pub(crate) fn write(&self, steps: &[Step], sync: bool) -> Result<usize, EngineError> {
         fail::fail_point!("engine-write", |reason| {
             Err(match reason.as_deref() {
@@ -223,10 +223,18 @@ impl Engine {
         let size = batch.size_in_bytes();
         let mut options = WriteOptions::default();
         options.set_sync(sync);
-        options.set_no_slowdown(true);
+        options.set_no_slowdown(!self.is_slowing_down()?);
         self.db.write_opt(batch, &options)?;
         fail::fail_point!("engine-written", |_| Err(injected()));
         Ok(size)
+    }
+
+    /// Whether the engine delays writes, and has not stopped them. It charges each write to its rate, even one that it refuses
+    /// for `no_slowdown`, so a large batch would never pass. A stop has no such end, and is waited out by the caller.
+    fn is_slowing_down(&self) -> Result<bool, EngineError> {
+        let is_set =
+            |name: &str| Ok::<_, EngineError>(self.db.property_int_value(name)?.unwrap_or_default() != 0);
+        Ok(is_set("rocksdb.actual-delayed-write-rate")? && !is_set("rocksdb.is-write-stopped")?)
     }
 
     /// As [`Self::write`], and waits while the engine is stalled: not after an error in the background, and for 10 minutes at
@@ -288,6 +296,16 @@ impl Engine {
         self.flush().unwrap();
         let family = self.family(family).unwrap();
         self.db.compact_range_cf(family, None::<&[u8]>, None::<&[u8]>);
+    }
+
+    /// Changes options of every family.
+    #[cfg(test)]
+    pub(crate) fn set_options(&self, options: &[(&str, &str)]) {
+        for name in FAMILIES {
+            self.db
+                .set_options_cf(self.family(name).unwrap(), options)
+                .unwrap();
+        }
     }
 
     /// Lets the next memtables of history take any number of range deletions, as up to 0.8.0.

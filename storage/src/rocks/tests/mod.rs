@@ -6,5 +6,6 @@ mod check;
 mod damage;
 mod fixture;
 mod past_reads;
+mod pressure;
 mod restarts;
 mod retention;
