@@ -231,6 +231,7 @@ test-ci: test-tools cluster-binaries ## Runs all other tests that are not slow, 
 .PHONY: test-integrations
 test-integrations: SUITES := cluster simulator
 test-integrations: test-tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs, but none on real nodes
+	@.ci/tools.sh strace
 	@tests/clients/gitops/build.sh >/dev/null
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --ignored
 	@for recipe in tests/recipes/*.sh; do $$recipe || exit; done

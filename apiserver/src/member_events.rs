@@ -70,13 +70,15 @@ fn reason(change: &EtcdMemberChange) -> &'static str {
         EtcdMemberChange::Slow { .. } => "EtcdMemberSlow",
         EtcdMemberChange::Full => "EtcdFull",
         EtcdMemberChange::HasSpace => "EtcdHasSpace",
+        EtcdMemberChange::Corrupt => "EtcdCorrupt",
+        EtcdMemberChange::Sound => "EtcdSound",
     }
 }
 
 fn event(notice: &EtcdNotice) -> HostEvent {
     let is_warning = !matches!(
         notice.change,
-        EtcdMemberChange::Serves | EtcdMemberChange::HasSpace
+        EtcdMemberChange::Serves | EtcdMemberChange::HasSpace | EtcdMemberChange::Sound
     );
     HostEvent::about_server(is_warning, reason(&notice.change), "Probe", notice.to_string())
 }

@@ -26,6 +26,13 @@ groups:
       runbook_url: docs/operations/alerts.md#drydocketcdfull
       summary: The etcd member {{ $labels.endpoint }} raised the NOSPACE alarm
       description: Creates and updates fail with 503, deletes still work. Compact, defragment, and disarm the alarm.
+  - alert: DrydockEtcdCorrupt
+    expr: max by (endpoint) (drydock_storage_etcd_corrupt{job="drydock-apiserver"}) > 0
+    labels: {severity: critical}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdcorrupt
+      summary: The etcd member {{ $labels.endpoint }} reports the CORRUPT alarm
+      description: Every write fails with 503. Replace the member whose data differs, and disarm the alarm.
   - alert: DrydockEtcdSlow
     expr: >-
       histogram_quantile(0.99, sum by (operation, le)

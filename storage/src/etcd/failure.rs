@@ -15,6 +15,10 @@ const BUSY_RETRY: Duration = Duration::from_secs(1);
 const NO_SPACE: &str =
     "and accepts deletes only: compact and defragment it, raise its quota, then disarm the alarm";
 
+/// Why an etcd with the CORRUPT alarm accepts no write, for people.
+const CORRUPT: &str =
+    "etcd raised its CORRUPT alarm: replace the member whose data differs, then disarm the alarm";
+
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Failure {
@@ -24,6 +28,8 @@ pub(super) enum Failure {
     Future,
     /// etcd is full. A write that made it full was executed.
     NoSpace,
+    /// It was not executed: etcd found that the data of its members differ.
+    Corrupt,
     /// It was not executed: it is larger than etcd accepts.
     TooLarge,
     /// The answer is larger than this client accepts.
@@ -69,6 +75,7 @@ impl Failure {
             _ if has("required revision has been compacted") => Self::Compacted,
             _ if has("required revision is a future revision") => Self::Future,
             _ if has("database space exceeded") => Self::NoSpace,
+            _ if has("corrupt cluster") => Self::Corrupt,
             _ if has("request is too large") || has("received message larger than max") => Self::TooLarge,
             _ if has("too many requests") => Self::Busy,
             code::OUT_OF_RANGE | code::RESOURCE_EXHAUSTED if has("message length too large") => {
@@ -100,6 +107,9 @@ impl Failure {
     pub(super) fn of_write(self) -> StoreError {
         match self {
             Self::NoSpace => Limit::Etcd.reached(NO_SPACE),
+            Self::Corrupt => StoreError::ReadOnly {
+                reason: CORRUPT.to_owned(),
+            },
             Self::TooLarge => StoreError::TooLarge {
                 found: crate::Value::MAX_BYTES,
                 limit: crate::Value::MAX_BYTES,

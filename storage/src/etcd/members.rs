@@ -26,7 +26,7 @@ use crate::{Key, Revision, StoreError, sync};
 /// scan asks for fewer keys.
 const LARGEST_ANSWER: usize = 32 << 20;
 /// How long one attempt of a read may take.
-const ATTEMPT: Duration = Duration::from_millis(2500);
+pub(super) const ATTEMPT: Duration = Duration::from_millis(2500);
 /// The wait between two attempts.
 const BACK_OFF: Duration = Duration::from_millis(50);
 
@@ -45,6 +45,8 @@ pub(super) struct Member {
     is_down: AtomicBool,
     /// Whether it said that etcd is full.
     pub(super) is_full: AtomicBool,
+    /// Whether it said that the data of a member is corrupt.
+    pub(super) is_corrupt: AtomicBool,
     /// What it did last that is no good.
     trouble: RwLock<String>,
 }
@@ -169,6 +171,7 @@ impl Members {
                 connection: RwLock::new(connection(endpoint, &connect_options).await?),
                 is_down: AtomicBool::new(false),
                 is_full: AtomicBool::new(false),
+                is_corrupt: AtomicBool::new(false),
                 trouble: RwLock::new(String::new()),
             });
         }
@@ -186,13 +189,21 @@ impl Members {
         })
     }
 
-    /// Whether a member reported the NOSPACE alarm at its last probe. A member that is down may have missed the alarm's end.
+    /// Whether a member reported the NOSPACE alarm at its last probe.
     pub(super) fn is_full(&self) -> bool {
-        let mut serving = self
-            .list
+        self.serving().any(|one| one.is_full.load(Ordering::Relaxed))
+    }
+
+    /// Whether a member reported the CORRUPT alarm at its last probe.
+    pub(super) fn is_corrupt(&self) -> bool {
+        self.serving().any(|one| one.is_corrupt.load(Ordering::Relaxed))
+    }
+
+    /// The members whose alarms count. One that is down may have missed the end of an alarm.
+    fn serving(&self) -> impl Iterator<Item = &Member> {
+        self.list
             .iter()
-            .filter(|one| !one.is_down.load(Ordering::Relaxed));
-        serving.any(|one| one.is_full.load(Ordering::Relaxed))
+            .filter(|one| !one.is_down.load(Ordering::Relaxed))
     }
 
     /// Connects anew with other certificates. A connection that works is replaced only by one that works too, since DNS may
@@ -276,8 +287,8 @@ impl Members {
     }
 
     /// Notes what a member says about its database.
-    pub(super) fn note_size(&self, endpoint: &str, bytes: i64, is_full: bool) {
-        self.metrics.member_size(endpoint, bytes, is_full);
+    pub(super) fn note_database(&self, endpoint: &str, bytes: i64, is_full: bool, is_corrupt: bool) {
+        self.metrics.member_database(endpoint, bytes, is_full, is_corrupt);
     }
 
     /// What keeps all members from serving; none if one serves.
@@ -457,7 +468,7 @@ impl Members {
 
 impl Member {
     /// Its connection for probes.
-    pub(super) fn maintenance(&self) -> MaintenanceClient {
-        sync::read(&self.connection).maintenance.clone()
+    pub(super) fn connection(&self) -> Connection {
+        sync::read(&self.connection).clone()
     }
 }

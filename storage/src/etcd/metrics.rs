@@ -58,6 +58,7 @@ pub struct EtcdMetrics {
     sizes: Family<Database, Gauge>,
     up: Family<Endpoint, Gauge>,
     full: Family<Endpoint, Gauge>,
+    corrupt: Family<Endpoint, Gauge>,
     events: Family<OfResource, Counter>,
     progress: Family<OfResource, Counter>,
     progress_gauge: Family<OfResource, Gauge>,
@@ -121,6 +122,11 @@ impl EtcdMetrics {
             "etcd_no_space",
             "1 while the NOSPACE alarm is raised: deletes only",
             self.full.clone(),
+        );
+        own.register(
+            "etcd_corrupt",
+            "1 while the CORRUPT alarm is raised: reads only",
+            self.corrupt.clone(),
         );
         own.register(
             "etcd_watch_restarts",
@@ -201,7 +207,7 @@ impl EtcdMetrics {
     }
 
     /// Sets what a member says about its database.
-    pub(super) fn member_size(&self, endpoint: &str, bytes: i64, is_full: bool) {
+    pub(super) fn member_database(&self, endpoint: &str, bytes: i64, is_full: bool, is_corrupt: bool) {
         let labels = Endpoint {
             endpoint: endpoint.to_owned(),
         };
@@ -211,6 +217,7 @@ impl EtcdMetrics {
         };
         self.sizes.get_or_create(&database).set(bytes);
         self.full.get_or_create(&labels).set(i64::from(is_full));
+        self.corrupt.get_or_create(&labels).set(i64::from(is_corrupt));
     }
 }
 
@@ -230,7 +237,7 @@ mod tests {
         metrics.event(&things);
         metrics.progress(&things);
         metrics.member_up("http://a", true);
-        metrics.member_size("http://a", 7, true);
+        metrics.member_database("http://a", 7, true, true);
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         for line in [
@@ -243,6 +250,7 @@ mod tests {
             "etcd_bookmark_counts{group=\"g\",resource=\"things\"} 1\n",
             "drydock_storage_etcd_member_up{endpoint=\"http://a\"} 1\n",
             "drydock_storage_etcd_no_space{endpoint=\"http://a\"} 1\n",
+            "drydock_storage_etcd_corrupt{endpoint=\"http://a\"} 1\n",
             "drydock_storage_revision 0\n",
         ] {
             assert!(text.contains(line), "{line} is missing in\n{text}");

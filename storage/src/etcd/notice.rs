@@ -27,6 +27,10 @@ pub enum EtcdMemberChange {
     Full,
     /// It says that etcd has space again.
     HasSpace,
+    /// It says that the data of a member is corrupt: reads only.
+    Corrupt,
+    /// It says that the CORRUPT alarm is disarmed.
+    Sound,
 }
 
 /// A change at a member.
@@ -54,6 +58,13 @@ impl fmt::Display for EtcdNotice {
                 "etcd member {endpoint} raised the NOSPACE alarm: only deletes are accepted"
             ),
             EtcdMemberChange::HasSpace => write!(f, "etcd member {endpoint} has space again"),
+            EtcdMemberChange::Corrupt => write!(
+                f,
+                "etcd member {endpoint} reports the CORRUPT alarm: no write is accepted"
+            ),
+            EtcdMemberChange::Sound => {
+                write!(f, "etcd member {endpoint} no longer reports the CORRUPT alarm")
+            }
         }
     }
 }

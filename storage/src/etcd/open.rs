@@ -161,7 +161,13 @@ fn start_tasks(parts: &Shared, pem: Pem, purpose: Purpose) {
     for index in 0..parts.members.all().len() {
         let parts = Arc::clone(parts);
         let period = parts.options.probe_period;
-        let run = async move { until_closed(&parts, probe::run(&parts.members, index, period)).await };
+        let run = async move {
+            until_closed(
+                &parts,
+                probe::run(&parts.members, index, parts.keys.marker(), period),
+            )
+            .await;
+        };
         tokio::spawn(run);
     }
     let shared = Arc::clone(parts);
@@ -219,7 +225,7 @@ async fn check_members(members: &Members, wait: Duration) -> Result<(String, Vec
         let mut oldest: Option<((u64, u64), String)> = None;
         for (index, member) in members.all().iter().enumerate() {
             let endpoint = &member.endpoint;
-            let mut maintenance = member.maintenance();
+            let mut maintenance = member.connection().maintenance;
             let status = match timeout(STATUS, maintenance.status()).await {
                 Ok(Ok(status)) => status,
                 Ok(Err(error)) => match Failure::of(&error) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::error::supported_version;
-use super::members::{Member, Members};
+use super::failure::Failure;
+use super::members::{ATTEMPT, Member, Members};
 use super::notice::EtcdMemberChange;
 use super::options::{EtcdOptions, Pem};
 use crate::clock::Stopwatch;
@@ -17,15 +18,15 @@ const SLOW: Duration = Duration::from_millis(500);
 /// The files of certificates are read once for so many probes.
 const READ_FILES_EVERY: u32 = 2;
 
-/// Probes one member without end.
-pub(super) async fn run(members: &Members, index: usize, period: Duration) {
+/// Probes one member without end. `key` is any key that the store may read.
+pub(super) async fn run(members: &Members, index: usize, key: &str, period: Duration) {
     let Some(member) = members.all().get(index) else {
         return;
     };
     let mut was_slow = false;
     loop {
         let watch = Stopwatch::start();
-        match probe(members, member, period).await {
+        match probe(members, member, key, period).await {
             Ok(()) => members.note_success(index),
             Err(reason) => members.note_failure(index, &reason),
         }
@@ -43,9 +44,9 @@ pub(super) async fn run(members: &Members, index: usize, period: Duration) {
     }
 }
 
-async fn probe(members: &Members, member: &Member, limit: Duration) -> Result<(), String> {
-    let mut maintenance = member.maintenance();
-    let status = timeout(limit.max(Duration::from_secs(1)), maintenance.status()).await;
+async fn probe(members: &Members, member: &Member, key: &str, limit: Duration) -> Result<(), String> {
+    let mut connection = member.connection();
+    let status = timeout(limit.max(Duration::from_secs(1)), connection.maintenance.status()).await;
     let status = status
         .map_err(|_| "no response to a probe".to_owned())?
         .map_err(|error| error.to_string())?;
@@ -67,11 +68,31 @@ async fn probe(members: &Members, member: &Member, limit: Duration) -> Result<()
             members.notices.send(&member.endpoint, EtcdMemberChange::HasSpace);
         }
     }
-    members.note_size(&member.endpoint, status.db_size(), is_full);
+    let is_corrupt = status.errors().iter().any(|error| error.contains("CORRUPT"));
+    if member.is_corrupt.swap(is_corrupt, Ordering::Relaxed) != is_corrupt {
+        if is_corrupt {
+            tracing::error!(
+                endpoint = member.endpoint,
+                "etcd raised its CORRUPT alarm: reads only"
+            );
+            members.notices.send(&member.endpoint, EtcdMemberChange::Corrupt);
+        } else {
+            tracing::info!(endpoint = member.endpoint, "etcd's CORRUPT alarm is disarmed");
+            members.notices.send(&member.endpoint, EtcdMemberChange::Sound);
+        }
+    }
+    members.note_database(&member.endpoint, status.db_size(), is_full, is_corrupt);
     if status.leader() == 0 {
         return Err("it has no leader".to_owned());
     }
-    Ok(())
+    // The status is local, so a member whose disk hangs still has one. A linearizable read waits until the member has applied
+    // what the others have. It gets as long as any other read, so that the probe drops no member that is merely slow.
+    let read = timeout(ATTEMPT, connection.kv.get(key, None)).await;
+    let read = read.map_err(|_| "it does not keep up with its leader: no response to a linearizable read")?;
+    match read.map_err(|error| Failure::of(&error)) {
+        Err(Failure::NotSent(reason) | Failure::Doubtful(reason)) => Err(reason),
+        _ => Ok(()),
+    }
 }
 
 /// Connects anew when the files of certificates change, without end.

@@ -98,7 +98,10 @@ impl Store for EtcdStore {
     }
 
     fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
-        // During the alarm, etcd rejects every put, even of a shorter value.
+        if self.parts.members.is_corrupt() {
+            return Err(Failure::Corrupt.of_write());
+        }
+        // During the NOSPACE alarm, etcd rejects every put, even of a shorter value.
         if transaction.write.value().is_some() && self.parts.members.is_full() {
             return Err(Failure::NoSpace.of_write());
         }

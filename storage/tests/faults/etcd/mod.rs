@@ -2,6 +2,7 @@
 
 mod clocks;
 mod faults;
+mod members;
 mod migration;
 mod moving;
 mod scans;
