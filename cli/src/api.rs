@@ -43,6 +43,8 @@ impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> ApiKind for K {}
 struct Page<Item> {
     #[serde(default)]
     metadata: ListMeta,
+    /// Null is an empty list. A document without this member is no list.
+    #[serde(deserialize_with = "Option::deserialize", bound = "Item: Deserialize<'de>")]
     items: Option<Vec<Item>>,
 }
 
@@ -509,6 +511,8 @@ mod tests {
     use super::*;
     use crate::error::ExitStatus;
 
+    const VERSION: &str = r#"{"gitVersion":"v1.34.0"}"#;
+
     fn over(client: Client) -> Session {
         Session::new(
             Transport::new(client, crate::transport::Settings::default()),
@@ -624,18 +628,21 @@ mod tests {
             let response = http::Response::builder()
                 .status(if is_busy { 429 } else { 200 })
                 .header("Retry-After", "2")
-                .body(Body::from(b"{}".to_vec()));
+                .body(Body::from(VERSION.as_bytes().to_vec()));
             async move { response }
         });
         let client = Client::new(service, "default");
         let session = over(client);
         let object = session.get_path("/version").await.unwrap();
-        assert_eq!((object, *calls.lock().unwrap()), (json!({}), 3));
+        assert_eq!(
+            (object, *calls.lock().unwrap()),
+            (json!({"gitVersion": "v1.34.0"}), 3)
+        );
     }
 
     #[tokio::test]
     async fn a_name_cannot_change_the_path() {
-        let (session, seen) = session(vec![(200, "{}".to_owned())]);
+        let (session, seen) = session(vec![(200, r#"{"metadata":{}}"#.to_owned())]);
         session.get::<Pod>(Some("a/b"), "c d?").await.unwrap();
         assert_eq!(
             *seen.lock().unwrap(),
@@ -675,7 +682,7 @@ mod tests {
         let service = tower::service_fn(|_: Request<Body>| async {
             http::Response::builder()
                 .header("Date", "Thu, 01 Jan 1970 00:01:00 GMT")
-                .body(Body::from(b"{}".to_vec()))
+                .body(Body::from(VERSION.as_bytes().to_vec()))
         });
         let session = over(Client::new(service, "default"));
         session.get_path("/version").await.unwrap();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use drydock_connect::objects::NO_STATUS;
 use drydock_drain::stand_in;
 use kube::core::Status;
 
@@ -320,7 +321,13 @@ impl Error {
     }
 
     fn of_status(status: &Status, is_ours: bool) -> Self {
-        let message = printable(&status.message);
+        let text = printable(&status.message);
+        // A message of Kubernetes explains itself. A proxy's page may not.
+        let message = match status.reason.as_str() {
+            NO_STATUS if text.is_empty() => format!("the response has the status {}", status.code),
+            NO_STATUS => format!("{text} ({})", status.code),
+            _ => text.clone(),
+        };
         match status.code {
             // A webhook chooses its code, which then says nothing about the object, the login or Drydock's server.
             401 | 404 | 409 | 503 if is_webhook_denial(status) => Self::Refused(message),
@@ -336,7 +343,7 @@ impl Error {
             // only valid fields, so the server must be older than the plugin.
             422 | 400 if is_ours && message.contains("unknown field \"") => Self::UnknownField(message),
             422 | 400 => Self::Refused(message),
-            code => Self::Response { code, message },
+            code => Self::Response { code, message: text },
         }
     }
 

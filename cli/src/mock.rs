@@ -48,7 +48,16 @@ pub(crate) fn session_of<F: Future<Output = http::Response<Value>> + Send + 'sta
         async move {
             let (head, body) = request.into_parts();
             let sent = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
-            let response = respond(&head.uri, sent).await;
+            let mut response = respond(&head.uri, sent).await;
+            // Tests write only the members that matter to them. Every response of Kubernetes has more.
+            let code = response.status();
+            if let Some(members) = response.body_mut().as_object_mut() {
+                if code.is_success() {
+                    members.entry("metadata").or_insert(serde_json::json!({}));
+                } else {
+                    members.entry("code").or_insert(code.as_u16().into());
+                }
+            }
             Ok::<_, http::Error>(response.map(|body| Body::from(body.to_string().into_bytes())))
         }
     });

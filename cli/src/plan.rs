@@ -1,10 +1,11 @@
 //! Reads the file of `drain --plan`, which says in which order pods are evicted. An unknown field in an entry is an error,
 //! because a silently dropped field could evict pods that the plan protects.
 
-use std::io::Read as _;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use drydock_client::nodemaintenance::DrainPlanEntry;
+use drydock_connect::file;
 use drydock_machinery::codec::yaml;
 use drydock_machinery::schema::Structural;
 use drydock_proto::kinds::nodemaintenance::v1alpha3::spec_schema;
@@ -13,27 +14,28 @@ use serde_json::{Value, json};
 
 use crate::error::Error;
 
-/// The largest plan file, in bytes.
-const MAX_PLAN_BYTES: u64 = 1024 * 1024;
+/// The largest plan file, in MiB.
+const MAX_PLAN_MIB: u64 = 1;
 
 /// Reads the drain plan from a file, which has either a list of entries or an object with `drainPlan` or `spec.drainPlan`.
 pub(crate) fn read_plan(path: &Path) -> Result<Vec<DrainPlanEntry>, Error> {
     let what = format!("the plan {}", path.display());
-    let mut bytes = Vec::new();
     let read = if path == Path::new("-") {
-        std::io::stdin().take(MAX_PLAN_BYTES + 1).read_to_end(&mut bytes)
+        file::read_up_to(std::io::stdin(), MAX_PLAN_MIB)
     } else {
-        std::fs::File::open(path).and_then(|file| file.take(MAX_PLAN_BYTES + 1).read_to_end(&mut bytes))
+        std::fs::File::open(path).and_then(|plan| file::read_up_to(plan, MAX_PLAN_MIB))
     };
-    read.map_err(|error| Error::io(&what, error))?;
-    if bytes.len() as u64 > MAX_PLAN_BYTES {
-        return Err(Error::Usage(format!("{what} is larger than 1 MiB")));
-    }
+    let bytes = read.map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => Error::Usage(format!("{what} is larger than {MAX_PLAN_MIB} MiB")),
+        _ => Error::io(&what, error),
+    })?;
     let plan = parse_plan(&bytes).map_err(|why| Error::Usage(format!("{what} {why}")))?;
     serde_json::from_value(plan).map_err(|why| Error::Refused(format!("{what} is invalid: {why}")))
 }
 
 fn parse_plan(bytes: &[u8]) -> Result<Value, String> {
+    let text = file::decode(bytes).map_err(|error| format!("is not YAML: {error}"))?;
+    let bytes = text.as_bytes();
     let decoded = yaml::decode(bytes).map_err(|error| format!("is not YAML: {error}"))?;
     if let Some(duplicate) = decoded.duplicates.first() {
         return Err(format!("is invalid: {duplicate}"));
@@ -93,6 +95,9 @@ mod tests {
             r#"{"kind": "NodeMaintenance", "spec": {"drainPlan": [{"podType": "Default", "podPriority": 5}]}}"#,
         ] {
             assert_eq!(parse_plan(text.as_bytes()), Ok(entry.clone()), "{text}");
+            let powershell = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            let utf16: Vec<_> = powershell.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(parse_plan(&utf16), Ok(entry.clone()), "{text}");
         }
         for text in ["", "kind: Pod", "{"] {
             assert!(parse_plan(text.as_bytes()).is_err(), "{text}");

@@ -153,7 +153,10 @@ impl Dialer {
 
     /// Reads the CA file for each connection. While it is unusable, its last content applies.
     fn verifier(&self) -> Arc<ServerVerifier> {
-        let pem = self.ca_file.as_ref().and_then(|path| std::fs::read(path).ok());
+        let pem = self
+            .ca_file
+            .as_ref()
+            .and_then(|path| crate::file::read(path).ok());
         if let Some(Ok(reloaded)) = pem.map(|pem| ServerVerifier::new(Some(&pem))) {
             *lock(&self.verifier) = reloaded;
         }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::file::{MAX_MIB, MAX_YAML_VALUES};
+
 /// Why a server cannot be used. Each message is complete, and none quotes a file, a URL or the output of a credential
 /// plugin, since all three can contain secrets.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +19,12 @@ pub enum Error {
     /// A kubeconfig cannot be parsed from this line on.
     #[error("{0}: invalid YAML or a value of the wrong type at line {1}")]
     Syntax(PathBuf, u64),
+    /// A kubeconfig exceeds a limit of its YAML.
+    #[error(
+        "{0}: with its aliases expanded, the file exceeds the limit of {MAX_MIB} MiB, {MAX_YAML_VALUES} keys and values, 64 \
+         levels or 1024 documents"
+    )]
+    TooComplex(PathBuf),
     /// The kubeconfig lacks this context, cluster or user.
     #[error("the {0} {1:?} does not exist")]
     NoEntry(&'static str, String),

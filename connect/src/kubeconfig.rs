@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_saphyr::options::DuplicateKeyPolicy;
 
-use crate::Error;
+use crate::{Error, file};
 
 /// Merged files: the first entry of each name, and the first current context.
 #[derive(Default)]
@@ -246,7 +246,7 @@ fn resolve(directory: &Path, path: &mut Option<String>) {
 }
 
 pub(crate) fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Error> {
-    std::fs::read(&path).map_err(|error| Error::of_file(path.as_ref(), error))
+    file::read(&path).map_err(|error| Error::of_file(path.as_ref(), error))
 }
 
 /// The content of the base64 `field`, else of its file.
@@ -263,22 +263,17 @@ pub(crate) fn data_or_file(
 }
 
 pub(crate) fn documents<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Error> {
-    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
-    serde_saphyr::from_str_multiple_with_options::<T, Vec<T>>(&text(&read(path)?), options)
-        .map_err(|error| Error::Syntax(path.to_owned(), error.location().map_or(1, |at| at.line())))
-}
-
-/// Shell redirections on Windows write UTF-16.
-fn text(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    }
+    let mut options = file::yaml_options();
+    options.duplicate_keys = DuplicateKeyPolicy::LastWins;
+    let bytes = read(path)?;
+    serde_saphyr::from_str_multiple_with_options::<T, Vec<T>>(&file::decode_lossy(&bytes).0, options).map_err(
+        |error| {
+            if file::exceeds_yaml_limit(&error) {
+                return Error::TooComplex(path.to_owned());
+            }
+            Error::Syntax(path.to_owned(), error.location().map_or(1, |at| at.line()))
+        },
+    )
 }
 
 #[cfg(test)]
@@ -316,5 +311,19 @@ mod tests {
         for bytes in [Vec::from(text), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(parse(bytes).unwrap().current_context.unwrap(), "ä");
         }
+    }
+
+    #[test]
+    fn aliases_are_limited_only_by_what_they_expand_to() {
+        let with_aliases = |server: &str, count| {
+            let aliases = (0..count).map(|number| format!("- {{name: c{number}, cluster: *c}}\n"));
+            let aliases: String = aliases.collect();
+            parse(format!(
+                "clusters:\n- {{name: c, cluster: &c {{server: {server}}}}}\n{aliases}"
+            ))
+        };
+        assert_eq!(with_aliases("a", 120).unwrap().clusters.len(), 121);
+        let error = with_aliases(&"a".repeat(20_000), 2_000).err().unwrap();
+        assert!(matches!(error, Error::TooComplex(_)), "{error}");
     }
 }

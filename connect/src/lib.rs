@@ -3,7 +3,7 @@
 //! `kubeconfig` reads files, and `select` picks a cluster and a user from them. A [`Target`] joins the result with its
 //! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
 //! [`tls`] verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
-//! [`objects`] reads and writes objects through those clients.
+//! [`objects`] reads and writes objects through those clients, and [`file`](mod@file) reads configuration files.
 //! [`LogLine`] keeps what a cluster responds from forging log lines, and [`flags`] parses the command lines of our servers.
 
 mod authorization;
@@ -11,6 +11,7 @@ mod certificate;
 mod credentials;
 mod dial;
 mod error;
+pub mod file;
 pub mod flags;
 mod kubeconfig;
 mod log_line;

@@ -212,10 +212,12 @@ impl Certificates {
 }
 
 async fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    tokio::fs::read(path).await.map_err(|source| TlsError::Read {
-        path: path.to_owned(),
-        source,
-    })
+    crate::file::read_in_background(path)
+        .await
+        .map_err(|source| TlsError::Read {
+            path: path.to_owned(),
+            source,
+        })
 }
 
 #[cfg(test)]

@@ -106,7 +106,11 @@ pub(crate) fn api_double(
                     body: serde_json::from_slice(&body).unwrap_or(Value::Null),
                 };
                 check_delete_options(&request);
-                let (code, value) = respond(&request);
+                let (code, mut value) = respond(&request);
+                // Tests write only the members that matter to them. Every object of Kubernetes has metadata.
+                if let Some(members) = value.as_object_mut() {
+                    members.entry("metadata").or_insert(json!({}));
+                }
                 received.lock().unwrap().push(request);
                 let body = kube::client::Body::from(value.to_string().into_bytes());
                 http::Response::builder()

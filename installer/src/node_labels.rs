@@ -21,7 +21,6 @@ use crate::host::{self, Host};
 const CONCURRENT_WRITES: usize = 8;
 /// Nodes are large, and the installer has little memory.
 const PAGE: u32 = 100;
-const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A policy may deny the write for one node for ever.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(20);
 /// Well within the pod's grace period.
@@ -41,25 +40,23 @@ pub(crate) async fn keep(host: &Host) {
 }
 
 async fn follow(watched: &Api<Node>, api: &Api<Node>, failed: &Failed) {
-    loop {
-        let watch = watched
-            .clone()
-            .watcher(watcher::Config::default().page_size(PAGE))
-            .applied_objects()
-            .try_for_each_concurrent(CONCURRENT_WRITES, |node| async move {
-                // A conflict means that the watch brings a newer version.
-                if let Err(error) = correct(api, &node).await
-                    && !error.is_conflict()
-                {
-                    record(failed, node.name_any(), &error).await;
-                }
-                Ok(())
-            });
-        if let Err(error) = Box::pin(watch).await {
-            tracing::warn!("cannot watch nodes: {error}");
+    let nodes = watched
+        .clone()
+        .watcher(watcher::Config::default().page_size(PAGE))
+        .applied_objects();
+    let watch = nodes.for_each_concurrent(CONCURRENT_WRITES, |node| async move {
+        let node = match node {
+            Ok(node) => node,
+            Err(error) => return tracing::warn!("cannot watch nodes: {error}"),
+        };
+        // A conflict means that the watch brings a newer version.
+        if let Err(error) = correct(api, &node).await
+            && !error.is_conflict()
+        {
+            record(failed, node.name_any(), &error).await;
         }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    });
+    Box::pin(watch).await;
 }
 
 async fn retry(api: &Api<Node>, failed: &Failed) {

@@ -105,11 +105,7 @@ impl Agent {
 
     pub(crate) async fn watch_node(&self) -> Infallible {
         let api = Api::<Node>::all(self.watches.clone());
-        let mut nodes = api
-            .watcher(by_name(&self.node_name))
-            .applied_objects()
-            .default_backoff()
-            .boxed();
+        let mut nodes = api.watcher(by_name(&self.node_name)).applied_objects().boxed();
         while let Some(node) = nodes.next().await {
             match node {
                 Ok(mut node) => {

@@ -104,7 +104,7 @@ pub async fn execute(arguments: &Arguments) -> Result<(), Error> {
 
 /// Reads the kernel's file, because the Node's status shows the old ID for a while after a reboot.
 fn boot_id(path: &Path) -> Result<String, Error> {
-    let text = std::fs::read_to_string(path).map_err(Error::file("read", path))?;
+    let text = drydock_connect::file::read_text(path).map_err(Error::file("read", path))?;
     match text.trim() {
         "" => Err(Error::NoBootId(path.to_owned())),
         id => Ok(id.to_owned()),

@@ -80,7 +80,6 @@ async fn follow(agent: &Agent, logind: &impl Logind, name: &str) {
     let mut versions = api
         .watcher(by_name(name).labels(UID_LABEL))
         .applied_objects()
-        .default_backoff()
         .boxed();
     while let Some(version) = versions.next().await {
         match version {

@@ -168,7 +168,7 @@ impl WebhookConfiguration {
 }
 
 fn read(path: &Path) -> Result<String, AdmissionFileError> {
-    std::fs::read_to_string(path).map_err(|source| AdmissionFileError::Read {
+    drydock_connect::file::read_text(path).map_err(|source| AdmissionFileError::Read {
         path: path.to_owned(),
         source,
     })
@@ -176,7 +176,8 @@ fn read(path: &Path) -> Result<String, AdmissionFileError> {
 
 fn decode<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
-    serde_saphyr::from_str(text).map_err(|error| first_line(error.to_string()))
+    serde_saphyr::from_str_with_options(text, drydock_connect::file::yaml_options())
+        .map_err(|error| first_line(error.to_string()))
 }
 
 fn check_type_meta(api_version: &str, kind: &str, versions: &[&str], expected: &str) -> Result<(), String> {

@@ -137,7 +137,7 @@ impl AuditPolicy {
     /// # Errors
     /// [`AuditError::ReadPolicy`] and [`AuditError::Policy`].
     pub(super) fn read(path: &Path) -> Result<Self, AuditError> {
-        let text = std::fs::read_to_string(path).map_err(|source| AuditError::ReadPolicy {
+        let text = drydock_connect::file::read_text(path).map_err(|source| AuditError::ReadPolicy {
             path: path.to_owned(),
             source,
         })?;
@@ -150,7 +150,8 @@ impl AuditPolicy {
     /// Parses a policy. The error is one line: why the file cannot be decoded, or else all validation errors.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let one_line = |error: String| error.lines().next().unwrap_or_default().to_owned();
-        let value: Value = serde_saphyr::from_str(text).map_err(|error| one_line(error.to_string()))?;
+        let value: Value = serde_saphyr::from_str_with_options(text, drydock_connect::file::yaml_options())
+            .map_err(|error| one_line(error.to_string()))?;
         let member = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default();
         if (member("apiVersion"), member("kind")) != (API_VERSION, "Policy") {
             return Err(format!(

@@ -15,12 +15,16 @@ pub(super) type Setting = (String, String);
 
 /// Reads the file, and returns its fields as flags of `program`.
 pub(super) fn read(path: &Path, program: &Command) -> Result<Vec<Setting>, ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
+    let text = drydock_connect::file::read_text(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
     })?;
-    serde_saphyr::with_deserializer_from_str(&text, |file| file.deserialize_map(SettingsVisitor(program)))
-        .map_err(|error| invalid(path, &error))
+    serde_saphyr::with_deserializer_from_str_with_options(
+        &text,
+        drydock_connect::file::yaml_options(),
+        |file| file.deserialize_map(SettingsVisitor(program)),
+    )
+    .map_err(|error| invalid(path, &error))
 }
 
 /// Turns a parse error into a [`ConfigError::File`], keeping only its first line.

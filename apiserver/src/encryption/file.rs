@@ -245,9 +245,12 @@ pub(super) fn parse(content: &[u8]) -> Result<Vec<ParsedRule>, ConfigurationErro
     if content.is_empty() {
         return Err(ConfigurationError::Empty);
     }
-    let text = std::str::from_utf8(content).map_err(|error| ConfigurationError::Yaml(error.to_string()))?;
+    let text = drydock_connect::file::decode(content)
+        .map_err(|error| ConfigurationError::Yaml(error.to_string()))?;
+    let text = zeroize::Zeroizing::new(text.into_owned());
     let configuration: Configuration =
-        serde_saphyr::from_str(text).map_err(|error| ConfigurationError::Yaml(redact_parse_error(&error)))?;
+        serde_saphyr::from_str_with_options(&text, drydock_connect::file::yaml_options())
+            .map_err(|error| ConfigurationError::Yaml(redact_parse_error(&error)))?;
     if (configuration.api_version.as_str(), configuration.kind.as_str()) != (API_VERSION, KIND) {
         return Err(ConfigurationError::Kind {
             kind: configuration.kind,

@@ -75,7 +75,7 @@ impl TracingSettings {
     /// # Errors
     /// [`TracingFileError`].
     pub fn read(path: &Path) -> Result<Self, TracingFileError> {
-        let text = std::fs::read_to_string(path).map_err(|source| TracingFileError::Read {
+        let text = drydock_connect::file::read_text(path).map_err(|source| TracingFileError::Read {
             path: path.to_owned(),
             source,
         })?;
@@ -86,8 +86,9 @@ impl TracingSettings {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let file: TracingFile = serde_saphyr::from_str(text)
-            .map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?;
+        let file: TracingFile =
+            serde_saphyr::from_str_with_options(text, drydock_connect::file::yaml_options())
+                .map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?;
         if !API_VERSIONS.contains(&file.api_version.as_str()) || file.kind != KIND {
             return Err(format!(
                 "it must have apiVersion {} and kind {KIND}, not {:?} and {:?}",

@@ -2,12 +2,11 @@
 
 use std::io;
 
+use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES, MAX_OBJECT_VALUES};
 use drydock_machinery::excerpt::cut;
 
 /// The most bytes that all files together may have.
 pub(super) const MAX_BYTES: u64 = 2 << 30;
-/// The most bytes that one object may have. For comparison, etcd stores at most 1.5 MiB by default.
-pub(super) const MAX_OBJECT_BYTES: usize = 8 << 20;
 /// The most objects that a dump may have, counting the kinds that `check` reads, and list items whose kind is not known yet.
 /// Kubernetes supports 150,000 pods.
 pub(super) const MAX_OBJECTS: usize = 500_000;
@@ -15,8 +14,6 @@ pub(super) const MAX_OBJECTS: usize = 500_000;
 pub(super) const MAX_JSON_DEPTH: usize = 100;
 /// The nesting limit of [`drydock_machinery::codec::yaml`], repeated here for the error message.
 pub(super) const MAX_YAML_DEPTH: usize = 64;
-/// More keys and values than fit into an object that etcd accepts.
-pub(super) const MAX_YAML_VALUES: usize = 1_000_000;
 /// At most this many bytes of a parser's or kubectl's message are quoted in an error.
 const MAX_MESSAGE_BYTES: usize = 300;
 
@@ -29,20 +26,24 @@ pub(super) enum DumpError {
     TooLarge,
     #[error("the dump exceeds the limit of {MAX_OBJECTS} objects")]
     TooManyObjects,
-    #[error("line {0}: an object exceeds the limit of {limit} MiB", limit = MAX_OBJECT_BYTES >> 20)]
-    ObjectTooLarge(usize),
+    #[error("line {0}: {1}")]
+    ObjectTooLarge(usize, Excess),
     #[error("line {0}: the nesting exceeds the limit of {1} levels")]
     TooDeep(usize, usize),
     #[error(
-        "line {0}: an object exceeds YAML's limit of {MAX_YAML_VALUES} values or 100 aliases; dump it with -o json"
+        "line {0}: the object has more than 100 aliases, or with them expanded exceeds the limit of {mib} MiB or \
+         {MAX_OBJECT_VALUES} keys and values. Dump it with -o json",
+        mib = MAX_OBJECT_BYTES >> 20
     )]
     TooManyValues(usize),
     #[error("line {0}: the pod {1} has no status, so this is a manifest or a truncated dump. {NEEDS_PODS}")]
     NoStatus(usize, String),
     #[error("line {0}: kubectl failed while it wrote the dump: {cause}", cause = cut(.1, MAX_MESSAGE_BYTES))]
     Incomplete(usize, String),
-    #[error("this is a {0} file. Unpack it first")]
-    Archive(&'static str),
+    #[error(
+        "line {0}: the file is neither UTF-8 nor UTF-16 with a byte order mark. If it is an archive, unpack it first"
+    )]
+    NotText(usize),
     #[error("the file is empty. Did the command that wrote it fail?")]
     Empty,
     #[error("line {0}: this is a table. Dump the objects with -o json")]

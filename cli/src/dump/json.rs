@@ -4,7 +4,9 @@
 use std::borrow::Cow;
 use std::io::BufRead as _;
 
-use super::error::{DumpError, MAX_JSON_DEPTH, MAX_OBJECT_BYTES};
+use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES};
+
+use super::error::{DumpError, MAX_JSON_DEPTH};
 use super::text::{DumpText, Sink};
 
 pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpError> {
@@ -34,6 +36,8 @@ struct Scanner {
     too_deep: usize,
     is_in_string: bool,
     is_escaped: bool,
+    /// How many `\u` escapes there were since the last list item. Each counts as one byte, and not as six.
+    escapes: usize,
     /// While the scanner is inside the array of list items: that array's nesting depth.
     items: Option<usize>,
     /// Where the current list item begins: its offset in `json`, and its line.
@@ -50,8 +54,11 @@ fn document(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpErr
         let end = scanner.scan(chunk, &mut text.line, dump)?;
         let length = chunk.len();
         text.bytes.consume(end.unwrap_or(length));
-        if scanner.json.len() > MAX_OBJECT_BYTES {
-            return Err(DumpError::ObjectTooLarge(first_line.max(scanner.item.1)));
+        if scanner.json.len() > MAX_OBJECT_BYTES + 5 * scanner.escapes.min(MAX_OBJECT_BYTES) {
+            return Err(DumpError::ObjectTooLarge(
+                first_line.max(scanner.item.1),
+                Excess::Bytes,
+            ));
         }
         if end.is_some() {
             let is_array = scanner.json.starts_with(b"[");
@@ -71,6 +78,7 @@ impl Scanner {
     ) -> Result<Option<usize>, DumpError> {
         for (index, &byte) in chunk.iter().enumerate() {
             if self.is_in_string {
+                self.escapes += usize::from(self.is_escaped && byte == b'u');
                 self.is_in_string = self.is_escaped || byte != b'"';
                 self.is_escaped = !self.is_escaped && byte == b'\\';
                 self.json.push(byte);
@@ -79,6 +87,7 @@ impl Scanner {
             match byte {
                 b' ' | b'\t' | b'\r' => {}
                 b'\n' => *line += 1,
+                0 => return Err(DumpError::NotText(*line)),
                 b',' if self.items == Some(self.depth) => {}
                 b'{' | b'[' => self.open(byte, *line),
                 b'}' | b']' => {
@@ -121,6 +130,7 @@ impl Scanner {
             let (start, line) = self.item;
             dump.add_item(&lossy(self.json.get(start..).unwrap_or_default()), line)?;
             self.json.truncate(start);
+            self.escapes = 0;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use drydock_connect::objects::{self, Unreadable, decode_with, is_repaired_time};
+use drydock_connect::objects::{self, Excess, Unreadable, check_size, decode_with, is_repaired_time};
 use drydock_drain::names::truncated;
 use drydock_drain::packed::{PackedText, TextPacker};
 use drydock_drain::preflight::{PackedPod, ParsedPod, PodPacker};
@@ -215,6 +215,7 @@ impl Dump {
             let cause = format!("the kind {kind} must be spelled {}", resource.kind);
             return Err(DumpError::Invalid(line, cause));
         }
+        check_size(json).map_err(|excess| DumpError::ObjectTooLarge(line, excess))?;
         self.within_limit(1)?;
         self.count += 1;
         let (key, json, pod) = match self.decode(known, api_version, json, line)? {
@@ -483,6 +484,10 @@ fn pod_key(found: &ParsedPod) -> Key {
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a str, line: usize) -> Result<T, DumpError> {
+    // Volumes and containers are large only in the types of the kinds that `check` reads.
+    if let Err(excess @ (Excess::Bytes | Excess::Values)) = check_size(json) {
+        return Err(DumpError::ObjectTooLarge(line, excess));
+    }
     serde_json::from_str(json)
         .map_err(|error| DumpError::Invalid(line, format!("the object is not valid: {error}")))
 }

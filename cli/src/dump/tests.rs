@@ -3,6 +3,8 @@ use serde_json::json;
 use super::error::MAX_YAML_DEPTH;
 use super::*;
 
+const NOT_TEXT: &str = "line 1: the file is neither UTF-8 nor UTF-16 with a byte order mark. If it is an archive, unpack it first";
+
 fn pod(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod", "status": {"phase": "Running"},
@@ -66,7 +68,6 @@ fn every_form_and_encoding_gives_the_same_objects() {
         format!("kind: List\nitems:\n  - {}\n  - {}\n", pod("a"), pod("b")),
     ] {
         has_both_pods(text.as_bytes());
-        has_both_pods(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         has_both_pods(windows.as_bytes());
         has_both_pods(
@@ -185,6 +186,14 @@ fn a_limit_ends_the_reading_of_an_endless_input() {
 }
 
 #[test]
+fn a_pod_that_etcd_can_store_is_read_although_its_json_exceeds_the_limit() {
+    let mut pod = pod("a");
+    pod["spec"] = json!({"containers": [{"name": "c", "args": ["<"]}]});
+    let escaped = pod.to_string().replace('<', &"\\u003c".repeat(1_450_000));
+    assert_eq!(read(format!("[{escaped}]").as_bytes()).unwrap().pods.len(), 1);
+}
+
+#[test]
 fn an_error_names_the_file_and_the_cause() {
     let directory = tempfile::tempdir().unwrap();
     let (root, file) = (
@@ -233,9 +242,21 @@ fn what_is_not_a_dump_is_named() {
     let above = |line: &str, text: String| format!("{line}\n{text}").into_bytes();
     let log = "E0102 03:04:05.678901 42 memcache.go:287] couldn't get resource list";
     for (bytes, cause) in [
-        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "this is a gzip file"),
-        (b"PK\x03\x04\x14\0".to_vec(), "this is a zip file"),
-        (tar, "this is a tar file"),
+        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), NOT_TEXT),
+        (b"PK\x03\x04\x14\0".to_vec(), NOT_TEXT),
+        (tar, NOT_TEXT),
+        (
+            json_text().encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            NOT_TEXT,
+        ),
+        (
+            yaml_text().encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            NOT_TEXT,
+        ),
+        (
+            json_text().encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            NOT_TEXT,
+        ),
         (
             above("[me@host ~]$ kubectl get pods -o json", json_text()),
             "line 1: there is text above the dump",
@@ -366,7 +387,7 @@ fn a_part_that_cannot_be_read_is_not_skipped() {
             "kubectl failed",
         ),
         ("pdb.yaml", b"NAME   AGE\nweb    1d\n", "this is a table"),
-        ("pdb.json.gz", b"\x1f\x8b\x08", "this is a gzip file"),
+        ("pdb.json.gz", b"\x1f\x8b\x08", NOT_TEXT),
     ];
     for (name, content, cause) in parts {
         let directory = tempfile::tempdir().unwrap();

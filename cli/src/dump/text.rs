@@ -3,7 +3,10 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::error::{DumpError, MAX_OBJECT_BYTES};
+use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+use super::error::DumpError;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// `kubectl cluster-info dump` prints each container's log between a line with this prefix and the same line with `END`.
@@ -21,16 +24,8 @@ const ERRORS: [&[u8]; 5] = [
 ];
 /// How `kubectl get` begins its output without `-o`.
 const TABLES: [&[u8]; 2] = [b"NAME   ", b"NAMESPACE   "];
-/// The signatures of archives and compressed files: the format, an offset, and the bytes at that offset.
-const ARCHIVE_SIGNATURES: [(&str, usize, &[u8]); 6] = [
-    ("gzip", 0, b"\x1f\x8b"),
-    ("zip", 0, b"PK\x03\x04"),
-    ("zstd", 0, b"\x28\xb5\x2f\xfd"),
-    ("xz", 0, b"\xfd7zXZ\0"),
-    ("bzip2", 4, b"1AY&SY"),
-    ("tar", 256, b"\0ustar"),
-];
-/// How many bytes at the start of a file are examined to detect an archive or the text encoding.
+/// How many bytes the first read returns at least. The decoder returns its first three by themselves, which are too few to
+/// recognize a warning.
 const HEAD_BYTES: u64 = 512;
 
 /// Whether the line begins like a line of klog, kubectl's logger: `E0102 03:04:05`.
@@ -60,29 +55,14 @@ pub(super) struct DumpText<'a> {
 }
 
 impl<'a> DumpText<'a> {
-    pub(super) fn new(mut source: impl Read + 'a) -> Result<Self, DumpError> {
+    pub(super) fn new(source: impl Read + 'a) -> Result<Self, DumpError> {
+        let mut text = DecodeReaderBytesBuilder::new()
+            .utf8_passthru(true)
+            .strip_bom(true)
+            .build(source);
         let mut head = Vec::new();
-        source.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
-        for (format, offset, magic) in ARCHIVE_SIGNATURES {
-            if head.get(offset..).is_some_and(|rest| rest.starts_with(magic)) {
-                return Err(DumpError::Archive(format));
-            }
-        }
-        let (bom_length, unit): (usize, Option<ToUnit>) = match head.as_slice() {
-            [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes)),
-            [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes)),
-            [_, 0, _, 0, ..] => (0, Some(u16::from_le_bytes)),
-            [0, _, 0, _, ..] => (0, Some(u16::from_be_bytes)),
-            _ => (0, None),
-        };
-        let source = io::Cursor::new(head.split_off(bom_length)).chain(source);
-        let bytes: Box<dyn Read> = match unit {
-            Some(unit) => Box::new(Utf16 {
-                source: BufReader::new(source),
-                unit,
-            }),
-            None => Box::new(source),
-        };
+        text.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+        let bytes: Box<dyn Read> = Box::new(io::Cursor::new(head).chain(text));
         Ok(Self {
             bytes: BufReader::with_capacity(BUFFER_BYTES, bytes),
             line: 1,
@@ -111,8 +91,11 @@ impl<'a> DumpText<'a> {
         let Some(mut line) = self.piece()? else {
             return Ok(None);
         };
+        if line.contains(&0) {
+            return Err(DumpError::NotText(number));
+        }
         if line.len() > MAX_OBJECT_BYTES {
-            return Err(DumpError::ObjectTooLarge(self.line));
+            return Err(DumpError::ObjectTooLarge(self.line, Excess::Bytes));
         }
         if line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
@@ -154,41 +137,5 @@ impl<'a> DumpText<'a> {
 
 /// Checks that an object's bytes are UTF-8. `line` is where the object begins, for the error.
 pub(super) fn utf8(object: &[u8], line: usize) -> Result<&str, DumpError> {
-    str::from_utf8(object)
-        .map_err(|_| DumpError::Invalid(line, "the object is neither UTF-8 nor UTF-16".to_owned()))
-}
-
-type ToUnit = fn([u8; 2]) -> u16;
-
-struct Utf16<R> {
-    source: BufReader<R>,
-    unit: ToUnit,
-}
-
-impl<R: Read> Utf16<R> {
-    fn next_unit(&mut self) -> io::Result<u16> {
-        let mut pair = [0; 2];
-        self.source.read_exact(&mut pair)?;
-        Ok((self.unit)(pair))
-    }
-}
-
-impl<R: Read> Read for Utf16<R> {
-    /// `buffer` must have room for 4 bytes, the size of the largest UTF-8 character. The buffer of [`DumpText`] is large enough.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut filled = 0;
-        while let Some(target) = buffer.get_mut(filled..filled + 4)
-            && !self.source.fill_buf()?.is_empty()
-        {
-            let first = self.next_unit()?;
-            let is_pair = (0xd800..0xdc00).contains(&first);
-            let second = if is_pair { Some(self.next_unit()?) } else { None };
-            let character = char::decode_utf16([first].into_iter().chain(second)).find_map(Result::ok);
-            filled += character
-                .unwrap_or(char::REPLACEMENT_CHARACTER)
-                .encode_utf8(target)
-                .len();
-        }
-        Ok(filled)
-    }
+    str::from_utf8(object).map_err(|_| DumpError::NotText(line))
 }

@@ -1,10 +1,11 @@
 //! Splits YAML into its documents, and splits a list into its items by indentation. Each document and item is then decoded
 //! separately.
 
+use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES, MAX_OBJECT_VALUES};
 use drydock_machinery::codec::{DecodeError, yaml};
 use serde_json::Value;
 
-use super::error::{DumpError, MAX_OBJECT_BYTES, MAX_YAML_DEPTH, MAX_YAML_VALUES};
+use super::error::{DumpError, MAX_YAML_DEPTH};
 use super::kinds;
 use super::text::{DumpText, Sink, utf8};
 
@@ -189,7 +190,7 @@ impl Block {
         self.text.extend_from_slice(line);
         self.text.push(b'\n');
         if self.text.len() > MAX_OBJECT_BYTES {
-            return Err(DumpError::ObjectTooLarge(self.line));
+            return Err(DumpError::ObjectTooLarge(self.line, Excess::Bytes));
         }
         Ok(())
     }
@@ -206,8 +207,11 @@ impl Block {
             return Ok(Value::Null);
         }
         let text = utf8(&self.text, self.line)?;
-        let decode = |text: &str| yaml::decode_up_to(text.as_bytes(), MAX_YAML_VALUES);
+        let decode = |text: &str| yaml::decode_up_to(text.as_bytes(), MAX_OBJECT_VALUES);
         let decoded = decode(text).or_else(|error| {
+            if matches!(error, DecodeError::ExcessiveAliasing) {
+                return Err(error);
+            }
             let lines = text.lines().filter(|line| !self.may_be_too_deep(line));
             decode(&lines.map(with_missing_quotes).collect::<Vec<_>>().join("\n")).map_err(|_| error)
         });

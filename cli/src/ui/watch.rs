@@ -2,12 +2,11 @@
 
 use std::cell::RefCell;
 use std::fmt::Debug;
-use std::time::Duration;
 
-use drydock_connect::objects::Api;
+use drydock_connect::objects::{Api, Backoff};
 use futures_util::StreamExt as _;
 use kube::runtime::watcher::{self, Config};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::cache::{Cache, Cached, Store};
 use crate::api::{DRYDOCK, warn_about};
@@ -16,8 +15,6 @@ use crate::same_cluster::SameCluster;
 
 /// A watch is renewed this often, which limits how long one can hang behind a proxy.
 const WATCH_SECONDS: u32 = 60;
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Runs the watch, and never returns. After a failure it lists again instead of resuming, because a resumed watch gives no sign
 /// of having caught up.
@@ -30,18 +27,19 @@ pub(crate) async fn watch<K>(
     K: Cached + Clone + Debug + Send + 'static,
 {
     let api = api.reporting_to(warn_about);
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = Backoff::default();
     loop {
-        let started = Instant::now();
+        let mut pause = Backoff::LONGEST;
         let mut events = api
             .clone()
-            .watcher(Config::default().timeout(WATCH_SECONDS))
+            .watcher_without_pauses(Config::default().timeout(WATCH_SECONDS))
             .boxed();
         while let Some(event) = events.next().await {
             let cache = &mut *cache.borrow_mut();
             match event {
                 Ok(event) => cache.revision += u64::from(store(cache).apply(event)),
                 Err(error) => {
+                    pause = backoff.after(&error, Backoff::LONGEST);
                     store(cache).fail(
                         &cause(error, api.resource_url().starts_with(DRYDOCK)),
                         same_cluster,
@@ -51,11 +49,7 @@ pub(crate) async fn watch<K>(
                 }
             }
         }
-        if started.elapsed() > MAX_BACKOFF * 2 {
-            backoff = MIN_BACKOFF;
-        }
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        sleep(pause).await;
     }
 }
 

@@ -1,13 +1,14 @@
 //! Credential plugins: the `exec` section of a user.
 
-use std::io::IsTerminal as _;
-use std::process::Stdio;
+use std::io::{self, IsTerminal as _};
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tokio::process::Command;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, Command};
 
 use super::Credential;
 use crate::authorization::bearer;
@@ -16,8 +17,23 @@ use crate::{Cluster, Error, tls};
 
 /// Long enough for a login in a browser.
 const TIMEOUT: Duration = Duration::from_mins(5);
+/// The limit of what a plugin prints, in MiB.
+const MAX_OUTPUT_MIB: u64 = 1;
 /// The extension of a cluster that is passed to plugins.
 const EXTENSION: &str = "client.authentication.k8s.io/exec";
+
+async fn output(child: &mut Child) -> io::Result<(ExitStatus, Vec<u8>)> {
+    let mut printed = Vec::new();
+    if let Some(stdout) = child.stdout.take() {
+        let mut limited = stdout.take((MAX_OUTPUT_MIB << 20) + 1);
+        limited.read_to_end(&mut printed).await?;
+        if limited.limit() == 0 {
+            let cause = format!("its output exceeds the limit of {MAX_OUTPUT_MIB} MiB");
+            return Err(io::Error::other(cause));
+        }
+    }
+    Ok((child.wait().await?, printed))
+}
 
 pub(super) async fn run(plugin: &Exec, cluster: &Cluster) -> Result<Credential, Error> {
     let name = plugin
@@ -37,7 +53,7 @@ pub(super) async fn run(plugin: &Exec, cluster: &Cluster) -> Result<Credential, 
         _ => json!({"interactive": is_interactive}),
     };
     let info = json!({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec});
-    let child = Command::new(name)
+    let mut child = Command::new(name)
         .args(plugin.args.iter().flatten())
         .envs(
             plugin
@@ -63,15 +79,15 @@ pub(super) async fn run(plugin: &Exec, cluster: &Cluster) -> Result<Credential, 
                 .replace(char::is_control, " ");
             failed(&format!("cannot be started: {error}. {hint}"))
         })?;
-    let output = tokio::time::timeout(TIMEOUT, child.wait_with_output())
+    let (status, stdout) = tokio::time::timeout(TIMEOUT, output(&mut child))
         .await
         .map_err(|_| failed(&format!("did not finish within {} s", TIMEOUT.as_secs())))?
         .map_err(|error| failed(&format!("failed: {error}")))?;
-    if !output.status.success() {
-        return Err(failed(&format!("failed ({})", output.status)));
+    if !status.success() {
+        return Err(failed(&format!("failed ({status})")));
     }
-    let printed: Value = serde_json::from_slice(&output.stdout).or_else(|_| {
-        serde_saphyr::from_slice(&output.stdout).map_err(|_| failed("printed no valid ExecCredential"))
+    let printed: Value = serde_json::from_slice(&stdout).or_else(|_| {
+        serde_saphyr::from_slice(&stdout).map_err(|_| failed("printed no valid ExecCredential"))
     })?;
     let field = |name: &str| {
         printed

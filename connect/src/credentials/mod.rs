@@ -149,7 +149,7 @@ fn authorization(user: &User) -> Result<Option<HeaderValue>, Error> {
     let of_file = user
         .token_file
         .as_ref()
-        .map(|path| bearer(&String::from_utf8_lossy(&read(path)?)));
+        .map(|path| bearer(&crate::file::decode_lossy(&read(path)?).0));
     let password = user.password.as_deref();
     match (&user.username, of_file, &user.token) {
         (Some(name), None, None) => basic(name, password.unwrap_or_default()).map(Some),

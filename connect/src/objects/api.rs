@@ -19,10 +19,11 @@ use kube::{Client, Resource};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::repair::{decode, repair};
+use super::repair::{decode, decode_any_size, repair};
+use super::response::request_text;
 use super::restore::restore;
-use super::text::request_text;
-use super::tokens::items;
+use super::size::{ALWAYS_WITHIN_BYTES, check_size};
+use super::tokens::{items, member};
 use super::unreadable::{Members, Unreadable};
 
 type Built = Result<Request<Vec<u8>>, kube::core::request::Error>;
@@ -30,7 +31,11 @@ type Built = Result<Request<Vec<u8>>, kube::core::request::Error>;
 /// Sends a request that was built by hand, and decodes the object in its response. Replaces `Client::request`.
 pub async fn request<T: DeserializeOwned>(client: &Client, request: Request<Vec<u8>>) -> kube::Result<T> {
     let json = send(client, Ok(request)).await?;
-    decode(&json).map_err(|error| {
+    let decoded = match member(&json, "items") {
+        Some(_) => decode_any_size(&json, |json| serde_json::from_str(json)),
+        None => decode(&json),
+    };
+    decoded.map_err(|error| {
         let kind: Option<String> = Members(&json).get("kind");
         Unreadable::new(kind.as_deref().unwrap_or("the response"), &json, &error).into()
     })
@@ -49,10 +54,10 @@ pub fn repairing_client(client: Client) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
         let client = client.clone();
         async move {
-            let (head, body) = client.send(request).await?.into_parts();
-            let body = body.collect_bytes().await?;
-            let repaired = repair(&String::from_utf8_lossy(&body)).into_owned();
-            kube::Result::<_>::Ok(Response::from_parts(head, Body::from(repaired.into_bytes())))
+            let (head, body) = request.into_parts();
+            let request = Request::from_parts(head, body.collect_bytes().await?.into());
+            let repaired = repair(&request_text(&client, request).await?).into_owned();
+            kube::Result::<_>::Ok(Response::new(Body::from(repaired.into_bytes())))
         }
     });
     Client::new(service, namespace)
@@ -81,15 +86,18 @@ impl ItemDecoder {
     }
 
     fn list<T: Clone + DeserializeOwned>(&self, json: &str) -> kube::Result<ObjectList<T>> {
-        serde_json::from_str(json).or_else(|_| {
-            let list: ObjectList<IgnoredAny> = serde_json::from_str(json)
-                .map_err(|error| Unreadable::new(&format!("{}List", self.kind), json, &error))?;
-            let items = items(json).into_iter().map(|item| self.item(item));
-            Ok(ObjectList {
-                items: items.collect::<kube::Result<_>>()?,
-                types: list.types,
-                metadata: list.metadata,
-            })
+        let is_within_limits =
+            json.len() <= ALWAYS_WITHIN_BYTES || items(json).into_iter().all(|item| check_size(item).is_ok());
+        if is_within_limits && let Ok(list) = serde_json::from_str(json) {
+            return Ok(list);
+        }
+        let list: ObjectList<IgnoredAny> = serde_json::from_str(json)
+            .map_err(|error| Unreadable::new(&format!("{}List", self.kind), json, &error))?;
+        let items = items(json).into_iter().map(|item| self.item(item));
+        Ok(ObjectList {
+            items: items.collect::<kube::Result<_>>()?,
+            types: list.types,
+            metadata: list.metadata,
         })
     }
 }
@@ -153,11 +161,13 @@ impl<K> Api<K> {
         decode(&json).map_err(|error| Unreadable::new(&self.decoder.kind, &json, &error).into())
     }
 
-    /// Deletes an object. The response is not decoded.
+    /// Deletes an object. The response is only checked to be whole.
     pub async fn delete(&self, name: &str, params: &DeleteParams) -> kube::Result<()> {
-        send(&self.client, self.requests.delete(name, params))
-            .await
-            .map(drop)
+        let json = send(&self.client, self.requests.delete(name, params)).await?;
+        match serde_json::from_str(&json) {
+            Ok(IgnoredAny) => Ok(()),
+            Err(error) => Err(Unreadable::new(&self.decoder.kind, &json, &error).into()),
+        }
     }
 
     /// Reads the subresource `scale`.

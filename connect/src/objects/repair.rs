@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::size::check_size;
 use super::tokens::Tokens;
 
 /// The last second that jiff can hold.
@@ -46,8 +47,15 @@ const TIME_KEYS: [&str; 6] = [
 /// Calls `parse` with the JSON, and if that fails, once more with the repaired JSON.
 ///
 /// # Errors
-/// The last error of `parse`. It may quote the object, so log only an [`Unreadable`](super::Unreadable) that is made from it.
-pub fn decode_with<T>(
+/// The object exceeds a limit of [`check_size`], or else the last error of `parse`. That may quote the object, so log only an
+/// [`Unreadable`](super::Unreadable) that is made from it.
+pub fn decode_with<T>(json: &str, parse: impl FnMut(&str) -> serde_json::Result<T>) -> serde_json::Result<T> {
+    check_size(json).map_err(serde::de::Error::custom)?;
+    decode_any_size(json, parse)
+}
+
+/// As [`decode_with`], for a whole list, which has no limit.
+pub(super) fn decode_any_size<T>(
     json: &str,
     mut parse: impl FnMut(&str) -> serde_json::Result<T>,
 ) -> serde_json::Result<T> {

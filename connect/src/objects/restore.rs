@@ -9,7 +9,7 @@ use kube::api::{GetParams, ListParams};
 use serde_json::{Map, Value};
 
 use super::repair::{EARLIEST, LATEST, RENAMED_KEY, RESERVED_KEY, exceeded_bound, shallow};
-use super::text::request_text;
+use super::response::request_text;
 
 /// Puts the original values back into a request's body. Only a body with a repaired time costs a read of the stored object.
 pub(super) async fn restore(client: &Client, request: &mut Request<Vec<u8>>) -> kube::Result<()> {

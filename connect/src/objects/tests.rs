@@ -19,6 +19,8 @@ use serde_json::{Value, json};
 use super::repair::repair;
 use super::*;
 
+mod faults;
+
 const NEVER: &str = "9999-12-31T23:59:59Z";
 
 /// The requests that a mock has received, each as `METHOD URI BODY`.
@@ -291,8 +293,11 @@ async fn a_streaming_list_starts_again_unless_it_has_reached_its_bookmark() {
         events(&[("ADDED", broken("b")), ("BOOKMARK", end)]),
         events(&[("ADDED", named("c", "10"))]),
     ]);
-    let found = watched::<Pod>(client, Config::default().streaming_lists(), 6).await;
-    assert_eq!(found, ["init", "listed a", "init", "listed b", "done", "+c"]);
+    let found = watched::<Pod>(client, Config::default().streaming_lists(), 7).await;
+    assert_eq!(
+        found,
+        ["init", "listed a", "error", "init", "listed b", "done", "+c"]
+    );
     let resumed = received.lock().unwrap().pop().unwrap();
     assert!(
         resumed.contains("Version=9") && !resumed.contains("sendInitialEvents"),

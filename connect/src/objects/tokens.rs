@@ -3,32 +3,39 @@
 /// The JSON of each item of a Kubernetes list. The caller must have checked that the list is valid JSON.
 #[must_use]
 pub fn items(list: &str) -> Vec<&str> {
-    member(list, "items").map(parts).unwrap_or_default()
+    parts(member(list, "items").unwrap_or_default()).collect()
 }
 
 /// The JSON of a member of a map. The key must be one that JSON writes without escapes.
 pub(super) fn member<'a>(map: &'a str, key: &str) -> Option<&'a str> {
-    let parts = parts(map);
-    let mut members = parts.as_chunks().0.iter();
-    members.find_map(|[found, value]| (found.trim_matches('"') == key).then_some(*value))
+    members(map).find_map(|(found, value)| (found == key).then_some(value))
+}
+
+/// The keys of a map, without their quotes, and the JSON of their values. Empty for any other text.
+pub(super) fn members(map: &str) -> impl Iterator<Item = (&str, &str)> {
+    let mut parts = parts(if map.trim_start().starts_with('{') {
+        map
+    } else {
+        ""
+    });
+    std::iter::from_fn(move || Some((parts.next()?.trim_matches('"'), parts.next()?)))
 }
 
 /// The items of a list, or the keys and values of a map in turn. Empty for any other text.
-pub(super) fn parts(json: &str) -> Vec<&str> {
-    let (mut tokens, mut parts) = (Tokens(json.trim_start()), Vec::new());
-    if !matches!(tokens.next(), Some("{" | "[")) {
-        return parts;
-    }
-    loop {
-        let rest = tokens.0;
-        match tokens.next() {
-            Some("}" | "]") | None => return parts,
-            Some("," | ":" | " " | "\t" | "\r" | "\n") => continue,
-            Some("{" | "[") => tokens.skip_nested(),
-            Some(_) => {}
+pub(super) fn parts(json: &str) -> impl Iterator<Item = &str> {
+    let mut tokens = Tokens(json.trim_start().strip_prefix(['{', '[']).unwrap_or_default());
+    std::iter::from_fn(move || {
+        loop {
+            let rest = tokens.0;
+            match tokens.next()? {
+                "}" | "]" => return None,
+                "," | ":" | " " | "\t" | "\r" | "\n" => continue,
+                "{" | "[" => tokens.skip_nested(),
+                _ => {}
+            }
+            return rest.get(..rest.len() - tokens.0.len());
         }
-        parts.extend(rest.get(..rest.len() - tokens.0.len()));
-    }
+    })
 }
 
 /// Splits JSON into strings, brackets, commas, colons, white space, and the words between them. Holds the text that is left.

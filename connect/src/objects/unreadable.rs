@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::repair::{decode, decode_with};
+use super::size::EXCEEDS;
 use super::tokens::{member, parts};
 
 /// The `resourceVersion` of a placeholder. Nobody can forge it, and a write with it as a precondition fails.
@@ -91,7 +92,7 @@ impl Unreadable {
         let (mut path, mut before, mut after, mut value) =
             (String::new(), String::new(), String::new(), json.trim_start());
         for _ in 0..MAX_FIELD_DEPTH {
-            let parts = parts(value);
+            let parts: Vec<_> = parts(value).collect();
             let members: Vec<(Option<&str>, &str)> = if value.starts_with('[') {
                 parts.into_iter().map(|item| (None, item)).collect()
             } else {
@@ -186,7 +187,10 @@ impl Unreadable {
 fn cause(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let has_expectation = ["invalid type: ", "invalid value: ", "invalid length "];
-    let safe = if error.is_syntax() || error.is_eof() || message.starts_with("missing field `") {
+    let is_plain = ["missing field `", EXCEEDS]
+        .iter()
+        .any(|start| message.starts_with(start));
+    let safe = if error.is_syntax() || error.is_eof() || is_plain {
         message
     } else if has_expectation.iter().any(|start| message.starts_with(start))
         && let Some((_, expected)) = message.rsplit_once(", expected ")

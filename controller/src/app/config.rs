@@ -276,17 +276,18 @@ impl Config {
 /// Skips each flag that the command line or an environment variable sets. Otherwise the file's value would override the variable,
 /// and a list in the file would be merged with the list on the command line.
 fn from_file(path: PathBuf, is_set: impl Fn(&str) -> bool) -> Result<Vec<OsString>, ConfigError> {
-    let text = match std::fs::read_to_string(&path) {
+    let text = match drydock_connect::file::read_text(&path) {
         Ok(text) => text,
         Err(source) => return Err(ConfigError::Read { path, source }),
     };
-    let members: BTreeMap<String, serde_json::Value> = match serde_saphyr::from_str(&text) {
-        Ok(members) => members,
-        Err(error) => {
-            let message = error.to_string();
-            return Err(ConfigError::File { path, message });
-        }
-    };
+    let members: BTreeMap<String, serde_json::Value> =
+        match serde_saphyr::from_str_with_options(&text, drydock_connect::file::yaml_options()) {
+            Ok(members) => members,
+            Err(error) => {
+                let message = error.to_string();
+                return Err(ConfigError::File { path, message });
+            }
+        };
     let mut arguments = Vec::new();
     for (flag, value) in members {
         if is_set(&flag) {

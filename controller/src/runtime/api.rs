@@ -6,12 +6,10 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::time::Duration;
 
-use drydock_connect::objects::Api;
+use drydock_connect::objects::{Api, request_text};
 use kube::Client;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::client::Body;
 use kube::core::Status;
-use kube::core::response::StatusDetails;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -284,42 +282,9 @@ pub async fn create_subresource<K: kube::Resource + Clone>(
         let request = kube::core::Request::new(api.resource_url())
             .create_subresource(subresource, name, &PostParams::default(), body)
             .map_err(kube::Error::BuildRequest)?;
-        let response = api.clone().into_client().send(request.map(Body::from)).await?;
-        let (parts, body) = response.into_parts();
-        let body = body.collect_bytes().await?;
-        if parts.status.is_success() {
-            return Ok(());
-        }
-        let header = parts.headers.get(http::header::RETRY_AFTER);
-        let retry_after = header.and_then(|header| header.to_str().ok()?.parse().ok());
-        Err(kube::Error::Api(Box::new(error_status(
-            parts.status.as_u16(),
-            &body,
-            retry_after,
-        ))))
+        request_text(&api.clone().into_client(), request).await.map(drop)
     })
     .await
-}
-
-/// Parses the `Status` of an error response. Also accepts plain text, which proxies and overloaded API servers send.
-pub(crate) fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> Status {
-    let mut status = serde_json::from_slice(body).unwrap_or_else(|_| {
-        let text = String::from_utf8_lossy(body);
-        Status::failure(text.trim(), "").with_code(code)
-    });
-    status.code = code;
-    if let Some(seconds) = retry_after {
-        let details = status.details.get_or_insert_with(|| StatusDetails {
-            name: String::new(),
-            group: String::new(),
-            kind: String::new(),
-            uid: String::new(),
-            causes: Vec::new(),
-            retry_after_seconds: 0,
-        });
-        details.retry_after_seconds = details.retry_after_seconds.max(seconds);
-    }
-    status
 }
 
 /// Deletes an object under preconditions.
@@ -423,6 +388,7 @@ fn members(json: &str) -> BTreeMap<String, &RawValue> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kube::client::Body;
     use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
     use serde_json::json;
 

@@ -7,8 +7,9 @@ use std::fmt::Debug;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use drydock_connect::objects::Api;
+use drydock_connect::objects::{self, Api, watch_status};
 use futures_util::StreamExt;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::runtime::watcher::{self, Event};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
@@ -21,7 +22,7 @@ use crate::runtime::recovery::{ServerRecovery, WatchImportance};
 pub use crate::runtime::store::{ObjectKey, Store, Watch, key_of};
 use crate::runtime::store::{Objects, insert};
 use crate::runtime::store_index::LazyIndex;
-use crate::runtime::watch_backoff::WatchBackoff;
+use crate::runtime::watch_backoff::{WatchBackoff, throttle};
 use crate::runtime::watch_health::{WatchHealth, observed_client};
 
 /// The longest pause between two events of a streamed list, after which the informer lists in pages instead. A server without
@@ -257,7 +258,7 @@ where
     where
         W: Object,
     {
-        let mut events = api.clone().watcher(config).boxed();
+        let mut events = api.clone().watcher_without_pauses(config).boxed();
         let mut backoff = WatchBackoff::default();
         let mut is_listed = !is_streaming;
         // Whether a streaming list has begun and is not complete.
@@ -270,6 +271,7 @@ where
             };
             match event {
                 Some(Ok(event)) => {
+                    is_listed &= !(is_streaming && matches!(event, Event::Init));
                     is_listed |= matches!(event, Event::InitDone);
                     is_listing = !is_listed;
                     match event {
@@ -287,20 +289,23 @@ where
                     is_listing = false;
                     if !is_listed {
                         tracing::debug!(kind = %K::kind(&()), error = summary(&error), "streaming list failed");
+                        cancel
+                            .run_until_cancelled(tokio::time::sleep(throttle(&error)))
+                            .await;
                         return WatchEnd::StreamingFailed;
                     }
                     // After 410 the watcher lists again, perhaps at another replica of the server, which may not support
                     // streaming. So reset `is_listed`: if the new streaming list fails, the informer then falls back to pages.
+                    // Do the same after 400 or 422, with which such a replica rejects a list that had another cause.
                     let is_expired =
                         matches!(&error, watcher::Error::WatchError(status) if status.code == 410);
-                    is_listed = !(is_streaming && is_expired);
                     let (code, had_worked) = (
-                        status(&error).map(|status| status.code),
+                        watch_status(&error).map(|status| status.code),
                         self.health.failure().is_none(),
                     );
-                    let error = summary(&error);
-                    tracing::warn!(kind = %K::kind(&()), error, "watch interrupted");
-                    self.health.failed_with(code, error);
+                    is_listed = !(is_streaming && (is_expired || matches!(code, Some(400 | 422))));
+                    tracing::warn!(kind = %K::kind(&()), error = summary(&error), "watch interrupted");
+                    self.health.failed_with(code, summary(&error));
                     if is_expired {
                         self.health.listing();
                     }
@@ -309,7 +314,7 @@ where
                         self.server.expired();
                     }
                     cancel
-                        .run_until_cancelled(backoff.pause(code, had_worked, &self.server))
+                        .run_until_cancelled(backoff.pause(&error, had_worked, &self.server))
                         .await;
                 }
                 None => return WatchEnd::Cancelled,
@@ -419,8 +424,10 @@ where
 
 /// Whether discovery lists this kind. The API group alone does not tell, since it may be served for other kinds.
 async fn is_served<K: Object>(client: &Client) -> Result<bool, Error> {
-    let version = K::api_version(&());
-    match call(client.list_api_group_resources(&version)).await {
+    let request = http::Request::get(format!("/apis/{}", K::api_version(&()))).body(Vec::new());
+    let discovery =
+        async { objects::request::<APIResourceList>(client, request.map_err(kube::Error::HttpError)?).await };
+    match call(discovery).await {
         Ok(list) => Ok(list.resources.iter().any(|one| one.name == K::plural(&()))),
         Err(error) if error.status().is_some_and(|status| status.code == 404) => Ok(false),
         Err(error) => Err(error),
@@ -446,19 +453,9 @@ fn converted<W, K>(event: Event<W>, convert: fn(W) -> K) -> Event<K> {
 
 /// The server's message and status code, if the error has them; otherwise the error's own text.
 fn summary(error: &watcher::Error) -> String {
-    match status(error) {
+    match watch_status(error) {
         Some(status) => format!("{} ({})", status.message, status.code),
         None => error.to_string(),
-    }
-}
-
-fn status(error: &watcher::Error) -> Option<&kube::core::Status> {
-    match error {
-        watcher::Error::InitialListFailed(kube::Error::Api(status))
-        | watcher::Error::WatchStartFailed(kube::Error::Api(status))
-        | watcher::Error::WatchFailed(kube::Error::Api(status))
-        | watcher::Error::WatchError(status) => Some(status),
-        _ => None,
     }
 }
 

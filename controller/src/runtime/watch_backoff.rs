@@ -1,24 +1,18 @@
-//! How long a watch pauses after an error.
+//! Pauses a watch after an error, for the [`Backoff`] of all programs or until the server is back.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use drydock_connect::objects::{Backoff, is_unavailable, retry_after, watch_status};
+use kube::runtime::watcher;
+use tokio::time::sleep;
 
-use crate::runtime::backoff::backoff;
 use crate::runtime::recovery::ServerRecovery;
-use crate::runtime::watch_health::{LONGEST_PAUSE_IN_OUTAGE, is_unavailable};
-
-const FIRST_PAUSE: Duration = Duration::from_millis(800);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// After this time without an error, the backoff starts over.
-const RESET_AFTER: Duration = Duration::from_mins(2);
+use crate::runtime::watch_health::LONGEST_PAUSE_IN_OUTAGE;
 
 /// The backoff state of one watch.
 #[derive(Debug, Default)]
 pub(super) struct WatchBackoff {
-    errors: u32,
-    /// When the last error came, and its status code.
-    last: Option<(Instant, Option<u16>)>,
+    backoff: Backoff,
     /// Whether the kind was ever listed.
     pub(super) was_listed: bool,
     /// Whether the server's recovery has cut a pause short since this watch last worked.
@@ -29,44 +23,69 @@ pub(super) struct WatchBackoff {
 }
 
 impl WatchBackoff {
-    /// Pauses after an error. `code` is the error's HTTP status code, if it has one. `had_worked` says whether the watch worked
-    /// until this error.
-    pub(super) async fn pause(&mut self, code: Option<u16>, had_worked: bool, server: &ServerRecovery) {
-        let is_unavailable = is_unavailable(code);
-        // Also restart the backoff if the status code has changed to one that does not mean an outage, such as the 410 after a
-        // restore from a backup. That error must not inherit the long pause of a preceding outage.
-        let is_first = self
-            .last
-            .is_none_or(|(at, last)| at.elapsed() >= RESET_AFTER || (last != code && !is_unavailable));
-        self.errors = if is_first {
-            1
-        } else {
-            self.errors.saturating_add(1)
-        };
+    /// Pauses after an error. `had_worked` says whether the watch worked until this error.
+    pub(super) async fn pause(&mut self, error: &watcher::Error, had_worked: bool, server: &ServerRecovery) {
+        let code = watch_status(error).map(|status| status.code);
         self.was_woken &= !had_worked;
-        self.last = Some((Instant::now(), code));
-        if !is_unavailable {
-            // Keep the pause after a 401, 403 or 404 short if the kind was listed before: a kube-apiserver that is starting may
-            // briefly reject a request that it normally allows.
-            let may_be_starting = self.was_listed && matches!(code, Some(401 | 403 | 404));
-            let longest = if may_be_starting {
-                LONGEST_PAUSE_IN_OUTAGE
-            } else {
-                LONGEST_PAUSE
-            };
-            return sleep(backoff(self.errors, FIRST_PAUSE, longest, fastrand::f64())).await;
+        // Keep the pause after a 401, 403 or 404 short if the kind was listed before: a kube-apiserver that is starting may
+        // briefly reject a request that it normally allows.
+        let may_be_starting = self.was_listed && matches!(code, Some(401 | 403 | 404));
+        let longest = if is_unavailable(code) || may_be_starting {
+            LONGEST_PAUSE_IN_OUTAGE
+        } else {
+            Backoff::LONGEST
+        };
+        let pause = sleep(self.backoff.after(error, longest));
+        if !is_unavailable(code) {
+            return pause.await;
         }
         server.unavailable();
+        let throttled = sleep(throttle(error));
+        let woken = async {
+            server.returned().await;
+            throttled.await;
+        };
         tokio::select! {
-            () = sleep(backoff(self.errors, FIRST_PAUSE, LONGEST_PAUSE_IN_OUTAGE, fastrand::f64())) => {}
-            () = server.returned(), if !self.was_woken => self.was_woken = true,
+            () = pause => {}
+            () = woken, if !self.was_woken => self.was_woken = true,
         }
+    }
+}
+
+/// The `Retry-After` of a 429. It holds even once the server accepts another watch, unlike that of an outage.
+pub(super) fn throttle(error: &watcher::Error) -> Duration {
+    match watch_status(error) {
+        Some(status) if status.code == 429 => retry_after(error),
+        _ => Duration::ZERO,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use kube::core::Status;
+    use serde_json::json;
+    use tokio::time::Instant;
+
     use super::*;
+
+    fn error(code: u16, retry_after: u32) -> watcher::Error {
+        let status = json!({"code": code, "details": {"retryAfterSeconds": retry_after}});
+        watcher::Error::WatchError(serde_json::from_value::<Status>(status).unwrap().boxed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_return_of_the_server_ends_a_pause_unless_a_429_has_asked_for_it() {
+        for (code, seconds) in [(503, 1), (429, 8)] {
+            let (server, error, began) = (ServerRecovery::default(), error(code, 8), Instant::now());
+            let returns = async {
+                sleep(Duration::from_secs(1)).await;
+                server.succeeded();
+            };
+            let mut backoff = WatchBackoff::default();
+            tokio::join!(backoff.pause(&error, true, &server), returns);
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_watch_that_has_worked_tries_again_soon_whatever_a_starting_server_answers() {
@@ -77,7 +96,9 @@ mod tests {
             };
             for (code, limit) in [(code, 10); 9].into_iter().chain([(410, 1)]) {
                 let began = Instant::now();
-                backoff.pause(Some(code), false, &ServerRecovery::default()).await;
+                backoff
+                    .pause(&error(code, 0), false, &ServerRecovery::default())
+                    .await;
                 assert!(began.elapsed().as_secs() <= limit, "{code}");
             }
         }

@@ -9,9 +9,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_connect::objects;
+use drydock_connect::objects::{self, is_unavailable};
 use futures_util::FutureExt as _;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
@@ -58,12 +58,6 @@ pub struct WatchFailure {
 /// The state of the watch of one kind.
 #[derive(Debug, Default)]
 pub struct WatchHealth(Mutex<State>);
-
-/// Whether a failed request counts as an outage of the server. `code` is `None` for an error without an HTTP status code, as when
-/// the server did not respond.
-pub(super) fn is_unavailable(code: Option<u16>) -> bool {
-    code.is_none_or(|code| code == 429 || code >= 500)
-}
 
 #[derive(Debug, Default)]
 struct State {
@@ -356,12 +350,7 @@ pub fn observed_client(
                 Some(from) if within(CALL_DEADLINE, is_behind(&client, &path, from).map(Ok)).await? => {
                     gone("the server has gone back to an earlier state")
                 }
-                Some(_) => match within(CALL_DEADLINE, client.send(request)).await? {
-                    // Turn an HTTP 410 into an error event. kube's watcher relists only for a 410 within the stream, and would
-                    // otherwise ask for this resource version for ever.
-                    response if response.status() == StatusCode::GONE => gone("too old resource version"),
-                    response => response,
-                },
+                Some(_) => within(CALL_DEADLINE, client.send(request)).await?,
                 None => within(OPEN_DEADLINE, client.send(request)).await?,
             };
             if !is_watch {
@@ -434,7 +423,7 @@ fn gone(message: &str) -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{api_double, failure, silent_api};
+    use crate::fixtures::silent_api;
 
     async fn advance(seconds: u64) {
         tokio::time::advance(Duration::from_secs(seconds)).await;
@@ -535,14 +524,6 @@ mod tests {
         get(Client::new(service, "default"), "/api/v1/pods")
             .await
             .unwrap_err();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_watch_that_is_refused_with_410_gets_the_event_that_starts_a_list() {
-        let (clients, _) = api_double(|_| failure(410, "Expired", "too old", json!({})));
-        let event = get(clients.host, RESUMED).await.unwrap();
-        assert_eq!(event["type"], "ERROR");
-        assert_eq!(event["object"]["code"], 410);
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,6 +15,8 @@ use crate::field_error::MAX_ERRORS;
 
 /// The maximum number of nodes of a document, expanded aliases included.
 const MAX_NODES: usize = 20_000;
+/// The maximum size of the scalars of a document, expanded aliases included.
+const MAX_SCALAR_BYTES: usize = 8 << 20;
 /// The maximum number of aliases of a document.
 const MAX_ALIASES: usize = 100;
 /// The maximum nesting.
@@ -30,7 +32,7 @@ const MAX_BRACKET_DEPTH: usize = 4_096;
 /// # Errors
 ///
 /// [`DecodeError::Yaml`] if the text is not YAML, or contains null keys or infinite numbers;
-/// [`DecodeError::ExcessiveAliasing`] above 20,000 nodes or 100 aliases; [`DecodeError::TooDeep`] above 64 levels.
+/// [`DecodeError::ExcessiveAliasing`] above 20,000 nodes, 8 MiB or 100 aliases; [`DecodeError::TooDeep`] above 64 levels.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     decode_up_to(bytes, MAX_NODES)
 }
@@ -108,6 +110,7 @@ fn options(max_nodes: usize) -> Options {
         budget: serde_saphyr::budget! {
             max_nodes: max_nodes,
             max_events: max_nodes.saturating_mul(2),
+            max_total_scalar_bytes: MAX_SCALAR_BYTES,
             max_aliases: MAX_ALIASES,
             max_anchors: MAX_ALIASES,
             max_depth: MAX_DEPTH,

@@ -1,6 +1,7 @@
 //! Options of a store in etcd.
 
-use std::path::PathBuf;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, fs, io};
@@ -31,13 +32,24 @@ pub(super) struct Pem {
 impl EtcdTls {
     /// Reads the files.
     pub(super) fn read(&self) -> io::Result<Pem> {
-        let read = |path: &Option<PathBuf>| path.as_ref().map(fs::read).transpose();
+        let read = |path: &Option<PathBuf>| path.as_deref().map(read_limited).transpose();
         Ok(Pem {
             ca: read(&self.ca)?,
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
         })
     }
+}
+
+fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    const MAX_MIB: u64 = 32;
+    let (mut file, mut bytes) = (fs::File::open(path)?.take((MAX_MIB << 20) + 1), Vec::new());
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        let cause = format!("{} exceeds the limit of {MAX_MIB} MiB", path.display());
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, cause));
+    }
+    Ok(bytes)
 }
 
 /// Options of a store in etcd. [`EtcdOptions::new`] returns the defaults of a server.

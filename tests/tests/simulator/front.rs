@@ -318,7 +318,7 @@ impl Front {
             }
             // The scenes watch Jobs, of which there are none.
             ("GET", "jobs", _) => Some(Response::new(StreamBody::new(stream::pending()).boxed_unsync())),
-            ("GET", "serviceaccounts", _) => Some(reply(200, &json!({}))),
+            ("GET", "serviceaccounts", _) => Some(reply(200, &json!({"metadata": {}}))),
             ("PATCH" | "DELETE", "resourcequotas", _) => {
                 match body()["spec"]["hard"]["pods"]
                     .as_str()
@@ -327,7 +327,7 @@ impl Front {
                     Some(pods) => settings.quotas.insert(namespace.to_owned(), pods),
                     None => settings.quotas.remove(namespace),
                 };
-                Some(reply(200, &json!({})))
+                Some(reply(200, &json!({"metadata": {}})))
             }
             ("PATCH", "namespaces", _) => {
                 if body()["metadata"]["labels"][POLICY].is_string() {

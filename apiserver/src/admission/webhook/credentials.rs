@@ -130,15 +130,18 @@ impl WebhookCredentials {
     /// # Errors
     /// [`KubeconfigProblem`].
     pub fn read(path: &Path) -> Result<Self, KubeconfigProblem> {
-        let text = std::fs::read_to_string(path).map_err(|source| KubeconfigProblem::Read {
+        let text = drydock_connect::file::read_text(path).map_err(|source| KubeconfigProblem::Read {
             path: path.to_owned(),
             source,
         })?;
         // Drop the parser's error: it quotes the surrounding text, which may contain a secret.
-        let config: Kubeconfig = serde_saphyr::from_str(&text).map_err(|_| KubeconfigProblem::Invalid {
-            path: path.to_owned(),
-            text: "a field has the wrong type, or it is not YAML".to_owned(),
-        })?;
+        let config: Kubeconfig =
+            serde_saphyr::from_str_with_options(&text, drydock_connect::file::yaml_options()).map_err(
+                |_| KubeconfigProblem::Invalid {
+                    path: path.to_owned(),
+                    text: "a field has the wrong type, or it is not YAML".to_owned(),
+                },
+            )?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let mut users = HashMap::new();
         for NamedUser { name, user } in config.users {
@@ -244,7 +247,7 @@ fn content(folder: &Path, file: &str, data: &str) -> Result<Vec<u8>, CredentialP
         return Ok(Vec::new());
     }
     let path = folder.join(file);
-    std::fs::read(&path).map_err(|source| CredentialProblem::Read { path, source })
+    drydock_connect::file::read(&path).map_err(|source| CredentialProblem::Read { path, source })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use http::Request;
 use kube::{
     Client,
     core::{ApiResource, DynamicObject, GroupVersionKind, TypeMeta},
-    runtime::{WatchStreamExt, watcher},
+    runtime::watcher,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -170,7 +170,7 @@ fn value_of(mut object: DynamicObject, resource: &ApiResource) -> Option<Arc<Val
 /// cache, because each update copies the list of all objects.
 async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<KindCache>) {
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
-    let events = api.watcher(config).default_backoff().boxed();
+    let events = api.watcher(config).boxed();
     let mut events = events.ready_chunks(EVENTS_AT_ONCE);
     let mut mirror = Reflector::default();
     while let Some(together) = events.next().await {
@@ -214,17 +214,7 @@ fn report(followed: &KindCache, resource: &ApiResource, error: &watcher::Error) 
 
 /// The HTTP status that kube-apiserver responded with.
 fn status_code(error: &watcher::Error) -> Option<u16> {
-    let source = match error {
-        watcher::Error::InitialListFailed(source)
-        | watcher::Error::WatchStartFailed(source)
-        | watcher::Error::WatchFailed(source) => source,
-        watcher::Error::WatchError(status) => return Some(status.code),
-        watcher::Error::NoResourceVersion => return None,
-    };
-    match source {
-        kube::Error::Api(status) => Some(status.code),
-        _ => None,
-    }
+    objects::watch_status(error).map(|status| status.code)
 }
 
 #[cfg(test)]

@@ -10,10 +10,7 @@ use futures_util::{Stream, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{
     core::PartialObjectMeta,
-    runtime::{
-        WatchStreamExt,
-        watcher::{self, Event},
-    },
+    runtime::watcher::{self, Event},
 };
 
 use crate::host::{Namespace, NodeMetadata};
@@ -89,7 +86,6 @@ where
     K: kube::Resource<DynamicType = ()> + Clone + Send + serde::de::DeserializeOwned + 'static,
 {
     api.watcher(watcher::Config::default().timeout(WATCH_SECONDS))
-        .default_backoff()
         .boxed()
 }
 

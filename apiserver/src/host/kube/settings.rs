@@ -6,15 +6,12 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use drydock_connect::objects::Api;
+use drydock_connect::{file, objects::Api};
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Client,
-    runtime::{
-        WatchStreamExt,
-        watcher::{self, Event},
-    },
+    runtime::watcher::{self, Event},
 };
 use tokio::{sync::watch, time::timeout};
 
@@ -79,7 +76,7 @@ impl AuthenticationSettings {
         let only = watcher::Config::default()
             .timeout(WATCH_SECONDS)
             .fields(&format!("metadata.name={}", published::NAME));
-        let mut maps = maps.watcher(only).default_backoff().boxed();
+        let mut maps = maps.watcher(only).boxed();
         let mut poll = tokio::time::interval(FILE_POLL_INTERVAL);
         loop {
             tokio::select! {
@@ -182,8 +179,9 @@ impl FlagOverrides {
 }
 
 async fn read_bundle(path: &Path) -> Result<Arc<TrustBundle>, StartError> {
-    let pem = tokio::fs::read_to_string(path)
+    let pem = file::read_in_background(path)
         .await
+        .and_then(|bytes| Ok(file::decode(&bytes)?.into_owned()))
         .map_err(|source| StartError::File {
             path: path.to_owned(),
             source,

@@ -145,7 +145,7 @@ impl fmt::Debug for Authorization {
 }
 
 fn read(path: &Path) -> Result<HeaderValue, CredentialProblem> {
-    let token = std::fs::read_to_string(path).map_err(|source| CredentialProblem::Read {
+    let token = drydock_connect::file::read_text(path).map_err(|source| CredentialProblem::Read {
         path: path.to_owned(),
         source,
     })?;

@@ -1,19 +1,18 @@
 //! Checks by dry runs whether kube-apiserver would admit a Job and its pod. The pod needs its own dry run, because many admission
 //! policies look only at the pod, which the Job controller creates later.
 
-use drydock_connect::objects::{Api, Unreadable, decode};
+use drydock_connect::objects::{Api, Unreadable, decode, request_response};
 use http::header::WARNING;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
-use kube::client::Body;
 use kube::core::Request;
 use kube::{Resource, ResourceExt};
 
 use super::{JobTemplateError, pod_security};
 use crate::cache::context::Context;
-use crate::runtime::api::{self, Error, error_status};
+use crate::runtime::api::{self, Error};
 
 const DRY_RUN: PostParams = PostParams {
     dry_run: true,
@@ -65,14 +64,10 @@ fn classify_pod_error(error: Error) -> Result<(), JobTemplateError> {
 async fn dry_run_job(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
     let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
     let request = Request::new(jobs.resource_url()).create(&DRY_RUN, body);
-    let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
-    let (parts, body) = jobs.clone().into_client().send(request).await?.into_parts();
-    let body = body.collect_bytes().await?;
-    if !parts.status.is_success() {
-        let status = error_status(parts.status.as_u16(), &body, None);
-        return Err(kube::Error::Api(Box::new(status)));
-    }
-    let json = String::from_utf8_lossy(&body);
+    let request = request.map_err(kube::Error::BuildRequest)?;
+    let (parts, json) = request_response(&jobs.clone().into_client(), request)
+        .await?
+        .into_parts();
     let admitted = decode(&json).map_err(|error| Unreadable::new("Job", &json, &error))?;
     let warnings = parts.headers.get_all(WARNING).into_iter();
     let warnings = warnings.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
