@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use drydock_connect::objects::is_unavailable;
 use drydock_connect::with_causes;
 
 /// Short, since a shutdown waits for it when the API is unreachable.
@@ -39,6 +40,9 @@ pub enum Error {
     /// A call to the API has failed.
     #[error("cannot {0}: {1}")]
     Api(&'static str, String),
+    /// The API has rejected a call for a reason that does not pass by itself.
+    #[error("cannot {0}: {1} ({2})")]
+    Refused(&'static str, String, u16),
 }
 
 impl Error {
@@ -56,6 +60,9 @@ pub(crate) fn call<T>(
     async move {
         let cause = match tokio::time::timeout(CALL_TIMEOUT, request).await {
             Ok(Ok(response)) => return Ok(response),
+            Ok(Err(kube::Error::Api(status))) if !is_unavailable(Some(status.code)) => {
+                return Err(Error::Refused(action, status.message, status.code));
+            }
             Ok(Err(kube::Error::Api(status))) => format!("{} ({})", status.message, status.code),
             Ok(Err(error)) => with_causes(&error),
             Err(_) => format!("no response within {} s", CALL_TIMEOUT.as_secs()),

@@ -49,6 +49,8 @@ struct State {
     objects: Map<String, Value>,
     calls: Vec<(String, Value)>,
     is_down: bool,
+    /// The status codes of the next creates, the last one first.
+    failures: Vec<u16>,
 }
 
 impl FakeApi {
@@ -64,6 +66,10 @@ impl FakeApi {
 
     pub(crate) fn set_down(&self, is_down: bool) {
         self.0.lock().unwrap().is_down = is_down;
+    }
+
+    pub(crate) fn fail_creates(&self, codes: &[u16]) {
+        self.0.lock().unwrap().failures = codes.iter().rev().copied().collect();
     }
 
     /// The bodies of the calls `METHOD PATH`.
@@ -107,6 +113,9 @@ impl FakeApi {
             .iter()
             .fold(head.uri.path(), |path, prefix| path.trim_start_matches(prefix));
         state.calls.push((format!("{} {path}", head.method), body));
+        if let Some(code) = state.failures.pop_if(|_| head.method == http::Method::POST) {
+            return (code, json!({"status": "Failure", "code": code}));
+        }
         match state.objects.get(path.trim_end_matches("/status")) {
             Some(object) => (200, object.clone()),
             None => (

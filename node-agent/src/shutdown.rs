@@ -8,6 +8,7 @@ use drydock_client::nodemaintenance::{DRAINED, Escalation, NodeMaintenance, Node
 use drydock_client::noderollout::MaintenanceTemplate;
 use drydock_drain::agent::NODE_UID_ANNOTATION;
 use drydock_machinery::node_conditions::{REASON, find, is_ours};
+use drydock_machinery::object_meta::generate_name;
 use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::rollout::child_spec;
 use futures_util::FutureExt;
@@ -30,7 +31,7 @@ const USEFUL_DELAY: Duration = Duration::from_mins(1);
 const SYSTEMD_WITHOUT_BYPASS: u32 = 251;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a drain that has started may go without the API. Drydock's own server may be moving off this node.
+/// How long a shutdown may go without the API. Drydock's own server may be moving off this node.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
 const TTL_SECONDS: i32 = 24 * 3600;
 
@@ -104,20 +105,12 @@ async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
     if record.is_drained() && !record.is_selective() {
         return Ok("the node was drained before");
     }
-    let (maintenances, options) = (agent.maintenances(), PostParams::default());
-    let node = match agent.node() {
-        Some(node) => node,
-        None => call("read the Node", agent.nodes().get(&agent.node_name))
-            .await?
-            .into(),
-    };
-    let wanted = maintenance(&node, &agent.boot_id, delay);
-    let create = call("create a NodeMaintenance", maintenances.create(&options, &wanted));
-    let (created, announced) = tokio::join!(create, write_condition(agent, condition()));
+    let maintenances = agent.maintenances();
+    let (created, announced) = tokio::join!(create(agent, delay), write_condition(agent, condition()));
     if let Err(error) = announced {
         tracing::warn!("{error}");
     }
-    let name = created?.name_any();
+    let name = created?;
     tracing::info!(maintenance = name, "draining for a shutdown");
     let mut last_contact = Instant::now();
     loop {
@@ -128,6 +121,37 @@ async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
             Ok(_) => return Ok("the maintenance was ended"),
             Err(error) if last_contact.elapsed() >= MAX_OUTAGE => return Err(error),
             Err(_) => {}
+        }
+    }
+}
+
+/// Creates the maintenance, and returns its name. Every attempt has the same name, so one whose outcome is unknown may be repeated.
+async fn create(agent: &Agent, delay: Duration) -> Result<String, Error> {
+    let (nodes, maintenances, options) = (agent.nodes(), agent.maintenances(), PostParams::default());
+    let began = Instant::now();
+    let node = match agent.node() {
+        Some(node) => node,
+        None => through_outage(began, || call("read the Node", nodes.get(&agent.node_name)))
+            .await?
+            .into(),
+    };
+    let wanted = maintenance(&node, &agent.boot_id, delay);
+    let create = || call("create a NodeMaintenance", maintenances.create(&options, &wanted));
+    match through_outage(began, create).await {
+        Err(Error::Refused(_, _, 409)) => Ok(wanted.name_any()),
+        created => Ok(created?.name_any()),
+    }
+}
+
+/// Repeats a call while the API is unavailable, until [`MAX_OUTAGE`] after `began`.
+async fn through_outage<T, F>(began: Instant, call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    loop {
+        match call().await {
+            Err(Error::Api(..)) if began.elapsed() < MAX_OUTAGE => sleep(POLL_INTERVAL).await,
+            result => return result,
         }
     }
 }
@@ -156,7 +180,10 @@ fn maintenance(node: &Node, boot_id: &str, delay: Duration) -> NodeMaintenance {
     ];
     NodeMaintenance {
         metadata: ObjectMeta {
-            generate_name: Some(format!("{NAME_PREFIX}{host:.47}-")),
+            name: Some(generate_name(
+                &format!("{NAME_PREFIX}{host:.47}-"),
+                &mut fastrand::Rng::new(),
+            )),
             annotations: Some(annotations.into()),
             ..ObjectMeta::default()
         },
@@ -360,7 +387,35 @@ mod tests {
             assert!(!logind.is_inhibited());
         })
         .await;
+        during_shutdown(&api.agent(), async |logind| {
+            assert!(logind.is_inhibited(), "the create is repeated");
+            settle(MAX_OUTAGE.as_secs()).await;
+            assert!(!logind.is_inhibited());
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_create_is_repeated_under_one_name_until_it_is_known_to_exist() {
+        let api = cluster(&json!({}));
+        api.fail_creates(&[429, 504, 500, 500, 409]);
+        during_shutdown(&api.agent(), async |logind| {
+            let name = api.bodies(CREATE)[0]["metadata"]["name"].clone();
+            let path = format!("nodemaintenances/{}", name.as_str().unwrap());
+            api.put(&path, stored(BOOT_ID, "False"));
+            settle(100).await;
+            assert!(logind.is_inhibited());
+            let creates = api.bodies(CREATE);
+            assert!(creates.len() == 5 && creates.iter().all(|one| one["metadata"]["name"] == name));
+            api.put(&path, stored(BOOT_ID, "True"));
+            settle(2).await;
+            assert!(!logind.is_inhibited());
+        })
+        .await;
+        api.fail_creates(&[403]);
         during_shutdown(&api.agent(), async |logind| assert!(!logind.is_inhibited())).await;
+        let creates = api.bodies(CREATE);
+        assert_ne!(creates[5]["metadata"]["name"], creates[0]["metadata"]["name"]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -433,7 +488,7 @@ mod tests {
                 one.spec.escalation.unwrap().ignore_budgets_after_seconds,
                 Some(seconds)
             );
-            assert_eq!(one.metadata.generate_name.unwrap().len(), 57);
+            assert_eq!(one.metadata.name.unwrap().len(), 62);
         }
     }
 }
