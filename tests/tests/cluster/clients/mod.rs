@@ -10,6 +10,7 @@ mod generated;
 mod gitops;
 mod health;
 mod hook_examples;
+mod huge_inputs;
 mod informers;
 mod kubectl;
 mod python;

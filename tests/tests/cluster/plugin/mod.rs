@@ -5,6 +5,7 @@ mod apps;
 mod busy;
 mod deleted_nodes;
 mod drain;
+mod faulty_proxy;
 mod kubectl;
 mod other_drains;
 mod page;
