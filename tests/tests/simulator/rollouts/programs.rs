@@ -149,6 +149,10 @@ impl World<'_> {
         let succeeds = !self.action_fails(node)
             && is_there
             && (until != Until::Rebooted || self.shut_down(node, Some(&work.rollout)));
+        // The work also fails on a machine that is still rebooting for an earlier attempt.
+        if !succeeds {
+            self.judge.disturb(node);
+        }
         self.log(&format!(
             "the work of {} on {node} has ended; success: {succeeds}",
             work.rollout
