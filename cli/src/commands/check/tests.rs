@@ -212,6 +212,12 @@ fn is_beyond_shop(path: &str) -> bool {
     path != DRYDOCK && !path.contains("/namespaces/shop")
 }
 
+/// The bridge's configuration, as the installer leaves it.
+fn bridge_webhook(namespaces: &Value) -> Value {
+    let path = drydock_drain::webhooks::AdmissionWebhook::EVICTIONS.path(1);
+    json!({"webhooks": [{"namespaceSelector": namespaces, "clientConfig": {"service": {"path": path}}}]})
+}
+
 #[tokio::test]
 async fn an_ordinary_cluster_without_drydock_fits_on_a_screen() {
     let forecast = ordinary().check(None, |_| false).await.unwrap();
@@ -326,7 +332,7 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
         let mut objects = three_nodes();
         objects.0[DRYDOCK] = json!({"resources": []});
         if has_webhook {
-            objects.0[WEBHOOK] = json!({"webhooks": [{"namespaceSelector": except}]});
+            objects.0[WEBHOOK] = bridge_webhook(&except);
         }
         objects.workload("Deployment", name, "a", json!({}), &json!({}));
         objects.pdb(name, 1, 1);

@@ -16,7 +16,7 @@ fn bridged(excluded: &str) -> Objects {
     let except =
         json!({"matchExpressions": [{"key": NAMESPACE_LABEL, "operator": "NotIn", "values": [excluded]}]});
     objects.0[DRYDOCK] = json!({"resources": []});
-    objects.0[WEBHOOK] = json!({"webhooks": [{"namespaceSelector": except}]});
+    objects.0[WEBHOOK] = bridge_webhook(&except);
     objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
     objects.opt_in();
     objects
@@ -93,8 +93,7 @@ async fn a_self_test_in_a_namespace_that_the_webhook_does_not_select_proves_noth
         ("default", webhook, true),
     ] {
         let mut objects = bridged("");
-        objects.0[WEBHOOK] =
-            json!({"webhooks": [{"namespaceSelector": {"matchLabels": {"bridged": "yes"}}}]});
+        objects.0[WEBHOOK] = bridge_webhook(&json!({"matchLabels": {"bridged": "yes"}}));
         objects.0["namespaces"] = json!([{"metadata": {"name": "default"}}, {"metadata": {"name": "shop", "labels": {"bridged": "yes"}}}]);
         let note = json!({"leader": "a", "namespace": probed, "since": "2026-01-01T00:00:00Z"});
         objects.0[LEASE] = json!({
