@@ -110,7 +110,10 @@ async fn drains_that_block_surge_time_out_and_preempt_name_no_neighbor() -> Resu
         .create(object("PriorityClass", "names").with(json!({"value": 1000})))
         .await?;
     let (web, held) = (format!("{MARKER}-web"), format!("{MARKER}-held"));
-    let web = sized(deployment(&web, 1), 3).annotation(SURGE, "true");
+    // The history blames the drain only if it sees the old pod beside the preemptor, and kwok's pods start and stop at once.
+    let web = sized(deployment(&web, 1), 3)
+        .annotation(SURGE, "true")
+        .spec(json!({"minReadySeconds": 5}));
     cluster
         .create(beside(&app, web.pod_spec(json!({"priorityClassName": "names"}))))
         .await?;
