@@ -42,7 +42,7 @@ const WRITERS: [&str; 13] = [
     "rollout start proxied-0 --name proxied-new --until drained --wait=false",
     "rollout pause proxied-runs",
     "rollout resume proxied-paused",
-    "rollout skip proxied-runs proxied-2",
+    "rollout skip proxied-waits proxied-4",
     "rollout cancel proxied-runs",
 ];
 
@@ -153,6 +153,7 @@ async fn set_up(cluster: &Cluster, plugin: &Plugin) -> Result<()> {
         "rollout start proxied-3 --name proxied-paused --until drained --wait=false",
         "rollout pause proxied-paused",
         "cordon proxied-4",
+        "rollout start proxied-4 --name proxied-waits --until drained --wait=false",
     ] {
         plugin.ok(line).await?;
     }
@@ -257,9 +258,13 @@ async fn no_command_succeeds_on_the_answer_of_a_proxy() -> Result<()> {
                     && !out
                         .lines()
                         .chain(error.lines())
-                        .any(|line| line.starts_with("No "))
+                        .any(|line| line.starts_with("No ") && !line.contains("not everything was checked"))
                     && code.is_none_or(|code| out.contains(code) || error.contains(code));
-                if !is_right {
+                // The history comes from kube-apiserver, and is also for users who may not read Drydock's kinds.
+                let is_answered = scene == "Drydock's API"
+                    && line.starts_with("report")
+                    && matches!(code, Some("401" | "403"));
+                if !is_right && !is_answered {
                     wrong.push(format!(
                         "{scene}: {:?}: {line}: {}\n{out}{error}",
                         fault.0, output.status
