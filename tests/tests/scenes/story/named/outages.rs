@@ -291,9 +291,10 @@ pub(super) fn only_member_hands_over_during_a_relist_of_budgets() -> Story {
         budget: Budget::MaxUnavailable(Amount::Pods(1)),
         ..member("db", &[0], hook)
     };
+    // The relist begins once the cache has the status of the PDB, without which the hook would not start.
     let acts = vec![
         (
-            0,
+            3,
             Act::Fault(Fault::Relist {
                 resource: "poddisruptionbudgets",
                 seconds: 60,
