@@ -10,7 +10,7 @@ use kube::Client;
 
 use super::index::Key;
 use super::pod::Pod;
-use super::stores::Stores;
+use super::stores::{LIST_STALL_TIMEOUT, Stores};
 use crate::runtime::api::Error;
 use crate::runtime::informer::Watch;
 use crate::runtime::sync::lock;
@@ -26,7 +26,37 @@ fn is_workload(kind: &str) -> bool {
     ["ReplicaSet", "StatefulSet"].contains(&kind) || ReplicaSetOwner::named(kind).is_some()
 }
 
+/// Whether the first list of a kind is worth waiting for. One error does not end the wait: kube-apiserver answers 429 until it has
+/// filled its own cache of a new custom resource.
+fn awaits_first_list(watch: &dyn Watch) -> bool {
+    let state = watch.state();
+    !watch.is_listed()
+        && (state.failure().is_none() || !state.is_overdue(None))
+        && state
+            .stall()
+            .is_none_or(|stall| stall.lasting < LIST_STALL_TIMEOUT)
+}
+
 impl Stores {
+    /// Whether an owner of the pod is of a kind whose first list is still in progress. After startup, this happens when the CRD
+    /// of Argo Rollouts is installed; the process stays ready meanwhile.
+    #[must_use]
+    pub fn awaits_list_of_owner(&self, pod: &Pod) -> bool {
+        let watches = lock(&self.registered);
+        let watch_of = |key: &Key| {
+            let mut all = watches.iter();
+            all.find(|watch| is_workload(&key.kind) && watch.kind() == key.kind)
+        };
+        let owners = std::iter::successors(Key::of_controller(pod), |key| {
+            let found = watch_of(key)?.metadata(&key.namespace, &key.name)?;
+            let owner = drydock_drain::pods::controller(&found)?;
+            Some(Key::new(&key.namespace, &owner.kind, &owner.name))
+        });
+        owners
+            .take(DEPTH)
+            .any(|key| watch_of(&key).is_some_and(|watch| awaits_first_list(&**watch)))
+    }
+
     /// Whether the watch of an owner kind lags, so that [`Self::fetch_owners`] may find an owner that the cache lacks.
     #[must_use]
     pub fn may_lack_owners(&self) -> bool {

@@ -51,9 +51,9 @@ use crate::runtime::watch_health::WatchFailure;
 const SYNC_POLL: Duration = Duration::from_millis(50);
 /// How often to check whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
-/// After a list has made no progress for this long, `Stores::is_listing` ignores it. So does `Stores::is_current`, if the kind is
-/// optional.
-const LIST_STALL_TIMEOUT: Duration = Duration::from_mins(1);
+/// After a list has made no progress for this long, `Stores::awaits_list_of_owner` ignores it. So does `Stores::is_current`, if the
+/// kind is optional.
+pub(super) const LIST_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long hooks and the Deployment interceptor use the cached PDBs while kube-apiserver is up but the PDB watch makes no
 /// progress. A stale PDB that allows no disruption must not block a hook for ever.
 const STALE_BUDGETS_TIMEOUT: Duration = Duration::from_mins(5);
@@ -210,24 +210,6 @@ impl Stores {
                 || (importance == WatchImportance::Optional && watch.state().is_overdue(outage_end));
             (!is_settled && !watch.state().has_delivered()).then(|| watch.resource().into_owned())
         })
-    }
-
-    /// Whether the first list of any kind is still in progress, has not failed and has not stalled. After startup, this happens
-    /// when a CRD is installed; the process stays ready meanwhile.
-    #[must_use]
-    pub fn is_listing(&self) -> bool {
-        let is_listing = |watch: &dyn Watch| {
-            let stall = || {
-                watch
-                    .state()
-                    .stall()
-                    .map_or(Duration::ZERO, |stall| stall.lasting)
-            };
-            !watch.is_listed() && watch.state().failure().is_none() && stall() < LIST_STALL_TIMEOUT
-        };
-        !self
-            .collect(|watch, _| is_listing(watch).then_some(()))
-            .is_empty()
     }
 
     /// The kinds whose watch fails or whose list makes no progress, each with its failure.

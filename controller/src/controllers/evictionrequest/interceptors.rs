@@ -213,7 +213,7 @@ impl InterceptorOrderer {
     ///
     /// While a watch of workloads may be behind, this also reads the pod's owners that the caches lack. The result is
     /// [`OrderError::UnlistedOwner`] if that read fails. The same goes if the read finds an owner, and the order has a workload
-    /// interceptor, which needs that owner in the cache.
+    /// interceptor, which needs that owner in the cache, and while the first list of an owner's kind is in progress.
     ///
     /// # Errors
     ///
@@ -226,6 +226,9 @@ impl InterceptorOrderer {
         allowed: &AllowedNames,
         pod: &Pod,
     ) -> Result<Result<InterceptorOrder, OrderError>, Error> {
+        if stores.awaits_list_of_owner(pod) {
+            return Ok(Err(OrderError::UnlistedOwner));
+        }
         let Ok(is_unlisted) = stores.fetch_owners(host, pod).await else {
             return Ok(Err(OrderError::UnlistedOwner));
         };

@@ -225,17 +225,10 @@ impl Bridge {
             .and_then(Result::ok)
             .unwrap_or(PredictedInterceptors::Unknown);
         let verdict = by_prediction(declared, |name| self.workloads.skip(name, pod));
-        // Do not let a ReplicaSet's pod pass while a kind whose CRD was just installed is still being listed. The ReplicaSet's
-        // owner may be of that kind, such as an Argo Rollout, and the pod may then need a replacement before its eviction.
-        let may_be_surged = pod
-            .controller_owner()
-            .is_some_and(|(kind, _)| kind == "ReplicaSet");
         match verdict {
-            InterceptorVerdict::Pass(_) if may_be_surged && stores.is_listing() => {
-                InterceptorVerdict::Reject(
-                    "it is not known yet whether it gets a replacement first".to_owned(),
-                )
-            }
+            InterceptorVerdict::Pass(_) if stores.awaits_list_of_owner(pod) => InterceptorVerdict::Reject(
+                "it is not known yet whether it gets a replacement first".to_owned(),
+            ),
             verdict => verdict,
         }
     }

@@ -35,12 +35,20 @@ fn with_owners(call: &ReceivedRequest) -> (u16, Value) {
     }
 }
 
-/// Gives the bridge the workload interceptors, whose caches are empty and are being relisted.
-pub(super) fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
+/// Gives the bridge the workload interceptors, whose first lists are not complete.
+fn unlisted(bridge: &mut Bridge, surge: &str) -> Registry {
     let mut registry = crate::fixtures::registry(&bridge.clients);
     registry.context = Arc::clone(&bridge.context);
     let flags = Flags::augment_args(clap::Command::new("test")).get_matches_from(["test", "--surge", surge]);
     Flags::from_arg_matches(&flags).unwrap().register(&mut registry);
+    (bridge.lookup, bridge.options.mode) = (InterceptorFinder::new(&mut registry), Mode::Drains);
+    bridge.workloads = registry.shared();
+    registry
+}
+
+/// The same, if their caches are empty and are being relisted.
+pub(super) fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
+    let mut registry = unlisted(bridge, surge);
     registry.watch::<Slim<ReplicaSet>>().deliver(Event::InitDone);
     registry.watch::<Slim<Deployment>>().deliver(Event::InitDone);
     for watch in bridge.context.stores.registered.lock().unwrap().iter() {
@@ -48,8 +56,6 @@ pub(super) fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
         watch.state().failed_with(Some(410), "too old".to_owned());
         watch.state().listing();
     }
-    (bridge.lookup, bridge.options.mode) = (InterceptorFinder::new(&mut registry), Mode::Drains);
-    bridge.workloads = registry.shared();
     registry
 }
 
@@ -125,5 +131,40 @@ async fn the_leader_orders_a_surge_when_the_list_has_its_owners_and_does_not_wai
             tokio::time::advance(Duration::from_mins(5)).await;
         }
         assert_eq!(order().await.unwrap().unwrap().names.len(), interceptors);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_list_of_an_owners_kind_is_awaited_unless_it_is_forbidden_or_stalls() {
+    for (code, seconds, waits) in [
+        (None, 0, true),
+        (Some(429), 59, true),
+        (Some(429), 60, false),
+        (Some(403), 0, false),
+    ] {
+        let (mut bridge, _, _) = bridge(on_node(&cordoned()), with_owners);
+        let mut registry = unlisted(&mut bridge, "all");
+        let sets = registry.watch::<Slim<ReplicaSet>>();
+        sets.deliver(Event::InitDone);
+        sets.deliver(Event::Apply(typed(workload("ReplicaSet"))));
+        let stores = &bridge.context.stores;
+        if code.is_some() {
+            let watches = stores.registered.lock().unwrap();
+            let watch = watches.iter().find(|watch| watch.kind() == "Deployment").unwrap();
+            watch.state().failed_with(code, "not now".to_owned());
+        }
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        let (orders, web) = (
+            registry.shared::<InterceptorOrderer>(),
+            pod(&owned_by("ReplicaSet")),
+        );
+        let (rules, allowed) = (InterceptorRuleCache::default(), AllowedNames::default());
+        let order = orders.order_to_store(&rules, stores, &bridge.clients.host, &allowed, &web);
+        assert_eq!(
+            order.await.unwrap() == Err(OrderError::UnlistedOwner),
+            waits,
+            "{code:?}"
+        );
+        assert_eq!(outcome(&bridge, &json!({})).await == "refused", waits, "{code:?}");
     }
 }
