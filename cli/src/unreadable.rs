@@ -3,26 +3,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_connect::objects::Unreadable;
+use drydock_drain::pod_fields::workload_of;
 use drydock_drain::preflight::check::{
-    DrainerKind, EffectMessage, UpgradeEffect, UpgradeOutcome, UpgradePrediction,
+    DrainerKind, EffectMessage, UpgradeEffect, UpgradeOutcome, UpgradePrediction, WorkloadPrediction,
 };
 use drydock_drain::preflight::{Check, ClusterFacts, PodSummary};
 
 use crate::unread::{UnreadResource, UnreadResources};
+
+/// The pods that cannot be decoded, as far as their placeholders describe them.
+fn unknown_pods<'a>(
+    facts: &'a ClusterFacts,
+    objects: &'a BTreeSet<Unreadable>,
+) -> impl Iterator<Item = &'a PodSummary> {
+    let pods = objects.iter().filter(|object| object.kind == "Pod");
+    let pods: BTreeSet<_> = pods
+        .map(|pod| (pod.namespace.as_str(), pod.name.as_str()))
+        .collect();
+    facts
+        .pod_summaries()
+        .filter(move |pod| pods.contains(&(pod.namespace(), &*pod.name)))
+}
 
 /// The nodes on which a pod that cannot be decoded uses an unknown amount of room.
 pub(crate) fn nodes_with_unknown_pods(
     facts: &ClusterFacts,
     objects: &BTreeSet<Unreadable>,
 ) -> BTreeSet<String> {
-    let pods = objects.iter().filter(|object| object.kind == "Pod");
-    let pods: BTreeSet<_> = pods
-        .map(|pod| (pod.namespace.as_str(), pod.name.as_str()))
-        .collect();
-    let unknown = facts
-        .pod_summaries()
-        .filter(|pod| pods.contains(&(pod.namespace(), &*pod.name)));
-    unknown.map(|pod| pod.node.to_string()).collect()
+    unknown_pods(facts, objects)
+        .map(|pod| pod.node.to_string())
+        .collect()
 }
 
 /// Records the objects as not checked, in one entry for each kind and cause. `namespace` is the one that is checked, if not all are.
@@ -53,24 +63,63 @@ pub(crate) fn summarize(
     }
 }
 
-/// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that the object concerns, with a finding that names the object.
-/// No opt-in is proposed there.
-pub(crate) fn weaken_prediction(upgrade: &mut UpgradePrediction, facts: &ClusterFacts, object: &Unreadable) {
-    let namespaces: Option<BTreeSet<&str>> = match object.kind.as_str() {
-        "Namespace" => Some([object.name.as_str()].into()),
-        "Node" => {
-            let pods = facts.pod_summaries().filter(|pod| *pod.node == *object.name);
-            Some(pods.map(PodSummary::namespace).collect())
+/// For each namespace, the first object that concerns it. The empty name stands for all namespaces.
+fn by_namespace<'a>(
+    facts: &'a ClusterFacts,
+    objects: &'a BTreeSet<Unreadable>,
+) -> BTreeMap<&'a str, &'a Unreadable> {
+    let (mut first, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+    for object in objects {
+        match object.kind.as_str() {
+            "Namespace" => first.entry(object.name.as_str()).or_insert(object),
+            "Node" => nodes.entry(object.name.as_str()).or_insert(object),
+            _ => first.entry(object.namespace.as_str()).or_insert(object),
+        };
+    }
+    for pod in facts.pod_summaries() {
+        if let Some(node) = nodes.get(&*pod.node) {
+            first.entry(pod.namespace()).or_insert(node);
         }
-        _ if object.namespace.is_empty() => None,
-        _ => Some([object.namespace.as_str()].into()),
-    };
+    }
+    first
+}
+
+/// Makes the outages of a workload uncertain, since a pod that cannot be decoded may be a ready replica.
+fn doubt_outages(workload: &mut WorkloadPrediction) {
+    let outages = workload.findings.iter_mut().filter(|one| {
+        one.outcome == UpgradeOutcome::Down
+            && matches!(
+                one.check,
+                Check::SingleReplica | Check::AllReplicas | Check::LastEndpoint
+            )
+    });
+    for outage in outages {
+        outage.outcome = UpgradeOutcome::MayGoDown;
+        outage.cause = format!("{}, unless a pod that cannot be decoded is ready", outage.cause);
+    }
+    workload.findings.sort();
+    workload.kubectl_drain = workload.worst(DrainerKind::KubectlDrain);
+    workload.drydock = workload.worst(DrainerKind::Drydock);
+}
+
+/// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that an object concerns, with a finding that names the object.
+/// No opt-in is proposed there.
+pub(crate) fn weaken_prediction(
+    upgrade: &mut UpgradePrediction,
+    facts: &ClusterFacts,
+    objects: &BTreeSet<Unreadable>,
+) {
+    let concerned = by_namespace(facts, objects);
+    let with_unknown_pod: BTreeSet<_> = unknown_pods(facts, objects)
+        .filter_map(|pod| Some((pod.namespace(), workload_of(&pod.metadata)?)))
+        .collect();
     for workload in &mut upgrade.workloads {
-        if namespaces
-            .as_ref()
-            .is_some_and(|all| !all.contains(workload.namespace.as_str()))
-        {
+        let own = concerned.get(workload.namespace.as_str());
+        let Some(object) = own.or_else(|| concerned.get("")) else {
             continue;
+        };
+        if with_unknown_pod.contains(&(&workload.namespace, workload.name.clone())) {
+            doubt_outages(workload);
         }
         for (with, outcome) in [
             (DrainerKind::KubectlDrain, &mut workload.kubectl_drain),

@@ -122,7 +122,9 @@ pub fn workload(pod: &Pod) -> Option<String> {
     workload_of(&pod.metadata)
 }
 
-pub(crate) fn workload_of(pod: &ObjectMeta) -> Option<String> {
+/// Like [`workload`], for a pod's metadata.
+#[must_use]
+pub fn workload_of(pod: &ObjectMeta) -> Option<String> {
     pods::workload(pod).map(|(kind, name)| format!("{}/{}", truncated(kind).to_lowercase(), truncated(name)))
 }
 

@@ -274,9 +274,7 @@ async fn forecast(
     if !scope.scenario.is_rollout {
         propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
     }
-    for object in &*session.unreadable() {
-        crate::unreadable::weaken_prediction(&mut upgrade, &facts, object);
-    }
+    crate::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
     crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
     read.unread().add_doubts(upgrade.doubts.iter().copied());
     let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {

@@ -16,6 +16,7 @@ use super::report::Severity::{Notes, Warns};
 use super::serving::serving_workload;
 use super::surge_outcome::SurgeOutcome;
 use super::webhooks;
+use crate::budgets::PdbVerdict;
 use crate::checks::Check;
 use crate::names::truncated;
 use crate::surge::NoSurgeReason;
@@ -295,6 +296,33 @@ fn why_not_surged(unsurged: &[&&SimulatedEviction<'_>], are_all: bool) -> String
     }
 }
 
+/// Whether the pod's PDB protects its workload, which has `ready` ready replicas. It does if an operator decides when to relax it,
+/// if it keeps at least one of several ready pods running, or if it keeps the last ready replica until another one has started.
+///
+/// If an operator runs several workloads as one application, all their ready pods count. Having a PDB is not enough: one that also
+/// covers other applications, or only the leader, may allow the eviction of every replica.
+fn protects(
+    cluster: &IndexedCluster<'_>,
+    one: &SimulatedEviction<'_>,
+    budget: &PodDisruptionBudget,
+    ready: usize,
+) -> bool {
+    let members = ready.max(cluster.applications.ready(one.pod, budget));
+    let is_limiting = members > 1 && allowed(budget) < members && !budgets::requires_no_pod(budget);
+    let expected = budget.status.as_ref().and_then(|status| status.expected_pods);
+    let awaits_sibling = !one.is_blocked_by_budget
+        && matches!(
+            budgets::verdict(budget),
+            PdbVerdict::Exhausted { wanted: 1.., .. }
+        )
+        && cluster
+            .facts
+            .workloads
+            .of(one.pod)
+            .is_some_and(|workload| expected == Some(workload.replicas));
+    one.is_up_to_operator || is_limiting || awaits_sibling
+}
+
 fn workload_finding<'a>(
     cluster: &IndexedCluster<'_>,
     name: &str,
@@ -322,17 +350,9 @@ fn workload_finding<'a>(
             .because("each replacement starts before the old pod is evicted");
     };
     let why = why_not_surged(&unsurged, unsurged.len() == evictions.len());
-    // A PDB protects the workload if an operator decides when to relax the PDB, or if the PDB keeps at least one of several ready
-    // pods running. If an operator runs several workloads as one application, all their ready pods count. Having a PDB is not
-    // enough: one that also covers other applications, or only the leader, may allow the eviction of every replica.
-    let protecting_pdb = |one: &&&SimulatedEviction<'a>| {
-        one.budget.filter(|budget| {
-            let members = ready.max(cluster.applications.ready(one.pod, budget));
-            let is_limiting = members > 1 && allowed(budget) < members && !budgets::requires_no_pod(budget);
-            one.is_up_to_operator || is_limiting
-        })
-    };
     let workload = cluster.facts.workloads.of(last.pod);
+    let protecting_pdb =
+        |one: &&&SimulatedEviction<'a>| one.budget.filter(|budget| protects(cluster, one, budget, ready));
     if let Some(budget) = unsurged.iter().find_map(protecting_pdb) {
         let message = format!(
             "{name} is protected by the PDB {}.{why}",

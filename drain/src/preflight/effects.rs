@@ -12,7 +12,7 @@ use super::lost_pods::LostPods;
 use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
 use super::report::Severity::Warns;
 use super::serving;
-use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradeScenario, WorkloadPrediction};
+use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradeScenario, WorkloadPrediction, worst};
 use super::upgrader::FindingComparison;
 use super::walk::PlanWalk;
 use crate::checks::Check;
@@ -181,10 +181,7 @@ impl<'a> EffectCollector<'a> {
                 .into_iter()
                 .map(|(effect, nodes)| UpgradeEffect { nodes, ..*effect })
                 .collect();
-            let worst = |with| {
-                let first = findings.iter().find(|one| one.with == with && !one.is_accepted);
-                first.map_or(UpgradeOutcome::Unharmed, |one| one.outcome)
-            };
+            let worst = |with| worst(&findings, with);
             WorkloadPrediction {
                 namespace,
                 name,

@@ -224,6 +224,9 @@ fn each_workload_is_surged_protected_or_down() {
     scene("aa").finds("?AllReplicas").says(SURGE_ANNOTATION);
     scene("aa").pdb(2, 1).finds("Protected");
     scene("aa").pdb(2, 0).finds("?AllReplicas");
+    let starting = scene("ab").with("pods.1.status.conditions.0.status", "False");
+    starting.finds("?SingleReplica");
+    starting.pdb(1, 1).finds("?BudgetExhausted Protected");
     scene("ab")
         .with("drain", json!(["a", "b"]))
         .finds("?AllReplicas ?NoRoom ?AllReplicas ?NoRoom");

@@ -120,6 +120,19 @@ pub struct WorkloadPrediction {
     pub findings: Vec<UpgradeEffect>,
 }
 
+impl WorkloadPrediction {
+    /// The worst outcome in one column, among the effects that the user has not accepted.
+    #[must_use]
+    pub fn worst(&self, with: DrainerKind) -> UpgradeOutcome {
+        worst(&self.findings, with)
+    }
+}
+
+pub(super) fn worst(sorted: &[UpgradeEffect], with: DrainerKind) -> UpgradeOutcome {
+    let first = sorted.iter().find(|one| one.with == with && !one.is_accepted);
+    first.map_or(UpgradeOutcome::Unharmed, |one| one.outcome)
+}
+
 /// What an upgrade will do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

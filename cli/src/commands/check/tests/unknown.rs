@@ -118,6 +118,36 @@ async fn pods_that_cannot_be_decoded_are_one_line_with_the_field_and_never_a_suc
 }
 
 #[tokio::test]
+async fn a_pod_that_cannot_be_decoded_may_keep_its_workload_up() {
+    let mut all = three_nodes();
+    all.workload(
+        "Deployment",
+        "shop/web",
+        "ab",
+        json!({}),
+        &json!({"containers": [{}]}),
+    );
+    all.workload(
+        "Deployment",
+        "shop/worker",
+        "a",
+        json!({}),
+        &json!({"containers": [{}]}),
+    );
+    all.0["pods"][1]["metadata"]["resourceVersion"] = json!("1");
+    all.0["pods"][1]["spec"]["priority"] = json!("high");
+    let workloads = of_objects(&all).await.upgrade.workloads;
+    let outcomes: Vec<_> = workloads
+        .iter()
+        .map(|one| (one.kubectl_drain, one.drydock))
+        .collect();
+    assert_eq!(
+        outcomes,
+        [UpgradeOutcome::MayGoDown, UpgradeOutcome::Down].map(|one| (one, one))
+    );
+}
+
+#[tokio::test]
 async fn a_stored_pod_without_a_phase_is_pending_and_a_manifest_is_refused() {
     let mut all = surged();
     all.0["pods"][0]["status"] = json!({"phase": "Pending"});
