@@ -12,6 +12,9 @@ for module in clients/go examples/go tests/cluster/coredns; do
   # The flags of the build, whose compiled packages it then shares.
   GOWORK=off CGO_ENABLED=0 go -C $module vet -trimpath ./...
 done
+# The module's other programs need generated code.
+gofmt -d tests/clients/go/load | diff - /dev/null
+GOWORK=off CGO_ENABLED=0 go -C tests/clients/go vet -trimpath ./load
 
 python=$(tests/clients/python/build.sh)
 "$python" -m ruff check --quiet --no-cache deploy docs/site examples tests/nodes tests/*.py tests/clients/python/outage.py

@@ -3,16 +3,16 @@
 //! The load runs on the same cores as the server. Each row is compared with a loop of `fdatasync`, with a server of the
 //! same HTTP and TLS stack that does nothing, and with peers: a custom resource and a built-in kind on kube-apiserver
 //! and etcd, and an aggregated server in Go with an etcd of its own. Row `etcd` compares our server over that etcd with both. Compare the ratios of one run; absolute numbers vary
-//! with the machine. CPU time is that of the server's processes, from `/proc`. Row `user` calls as a service account
+//! with the machine. CPU time is that of the server's processes, from `/proc`. Rows `user` and `client-go` call as a service account
 //! through kube-apiserver. The other clients are in group `system:masters`, which needs no access review.
 //!
 //! ```text
 //! DRYDOCK_BENCH=creates,gets     only these rows (see [`ROWS`])
 //! DRYDOCK_BENCH_SECONDS=3        the duration of a row
 //! DRYDOCK_BENCH_OBJECTS=150000   the objects of the last rows
-//! DRYDOCK_BENCH_USER_OBJECTS=300 the objects of row `user`
+//! DRYDOCK_BENCH_USER_OBJECTS=300 the objects of rows `user` and `client-go`
 //! DRYDOCK_BENCH_DAYS=3           the age of the store in row `age`
-//! DRYDOCK_BENCH_PEERS=skip       without the peers; row `user` always has its CRD
+//! DRYDOCK_BENCH_PEERS=skip       without the peers; those two rows always have their CRD
 //! DRYDOCK_BIN_DIR=bin            the folder of the server's binary
 //! ```
 #![expect(
@@ -22,8 +22,10 @@
 )]
 
 mod age;
+mod client_go;
 mod disk;
 mod do_nothing;
+mod meter;
 mod over_etcd;
 mod restart;
 mod rows;
@@ -44,8 +46,9 @@ use self::settings::Settings;
 use self::subject::{Subject, crd};
 
 /// The rows that `DRYDOCK_BENCH` can select, in the order of measurement.
-const ROWS: [&str; 14] = [
+const ROWS: [&str; 15] = [
     "user",
+    "client-go",
     "creates",
     "patch",
     "writes",

@@ -76,6 +76,9 @@ impl Bench<'_> {
         if wants("user") {
             self.user(report).await?;
         }
+        if wants("client-go") {
+            self.client_go(report).await?;
+        }
         if wants("creates") {
             self.creates(report).await?;
         }
@@ -123,9 +126,10 @@ impl Bench<'_> {
         let syncs = disk::sync_loop(self.drydock.control_plane().folder().path())?;
         let mut beside = vec![format!("fdatasync p50 {}", show(syncs.median()))];
         let ours = self.create(&self.ours, "bench-creates").await?;
-        for other in self.others() {
-            let cost = self.create(other, "bench-creates").await?;
-            beside.push(cost.show_rate(other));
+        let nothing = self.create(&self.nothing, "bench-creates").await?;
+        beside.push(nothing.show_rate(&self.nothing));
+        for peer in &self.peers {
+            beside.push(self.create(peer, "bench-creates").await?.show_rate(peer));
         }
         let latencies = &ours.measured.latencies;
         beside.push(format!(
@@ -138,6 +142,12 @@ impl Bench<'_> {
             Goal::AtLeast(8000.0, Unit::Rate),
             ours.measured.rate(),
             &beside,
+        );
+        report.row(
+            "creates, times the server that does nothing",
+            Goal::AtLeast(0.4, Unit::Ratio),
+            ours.measured.rate() / nothing.measured.rate(),
+            &[],
         );
         report.row(
             "server CPU of a create",

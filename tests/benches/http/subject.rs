@@ -12,8 +12,10 @@ use serde_json::{Value, json};
 use super::do_nothing::DoNothing;
 
 /// A namespace for each row that depends on its number of objects.
-pub(crate) const NAMESPACES: [&str; 12] = [
+pub(crate) const NAMESPACES: [&str; 14] = [
     "bench-user",
+    "bench-go",
+    "bench-go-plain",
     "bench-creates",
     "bench-patch",
     "bench-writes",
@@ -196,6 +198,12 @@ impl Subject {
     pub(crate) fn create(&self, namespace: &str, first: u64) -> impl Fn(u64) -> Call + Send + Sync + use<> {
         let (path, kind) = (self.collection(namespace), self.kind);
         move |number| Call::post(path.clone(), object(kind, first + number))
+    }
+
+    /// The first `count` objects, as a JSON array.
+    pub(crate) fn objects_as_json(&self, count: u64) -> Vec<u8> {
+        let objects: Vec<_> = (0..count).map(|number| object(self.kind, number)).collect();
+        [b"[", objects.join(&b',').as_slice(), b"]"].concat()
     }
 
     /// Reads of the first `count` objects.

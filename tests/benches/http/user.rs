@@ -18,7 +18,7 @@ use super::subject::Subject;
 const NAMESPACE: &str = "bench-user";
 const INTERCEPTOR: &str = "bench.example.com";
 /// Longer than the server caches a review.
-const REVIEWS_EXPIRE: Duration = Duration::from_secs(11);
+pub(crate) const REVIEWS_EXPIRE: Duration = Duration::from_secs(11);
 const WATCHERS: usize = 20;
 /// After this time without an event, no more are expected.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -35,10 +35,10 @@ enum Row {
 
 /// Each row with its goal, as a ratio to the CRD.
 const ROWS: [(Row, &str, f64); 6] = [
-    (Row::Creates, "creates", 1.0),
-    (Row::Patches, "patches", 1.0),
+    (Row::Creates, "creates", 2.0),
+    (Row::Patches, "patches", 2.5),
     (Row::Heartbeats, "heartbeats", 2.0),
-    (Row::Gets, "gets", 1.0),
+    (Row::Gets, "gets", 2.5),
     (Row::Lists, "whole lists", 4.0),
     (Row::Watches, "watch events", 1.0),
 ];
@@ -54,14 +54,23 @@ impl Bench<'_> {
             sleep(REVIEWS_EXPIRE).await;
             let rate = async |admin: &Subject| {
                 let user = admin.with_token(plane, token.trim())?;
-                self.rate(row, admin, &user).await.context(what)
+                let meter = self.meter()?;
+                let rate = self.rate(row, admin, &user).await.context(what)?;
+                let cost = match row {
+                    Row::Creates | Row::Patches | Row::Gets => meter.per_request(None)?,
+                    Row::Heartbeats | Row::Lists | Row::Watches => String::new(),
+                };
+                anyhow::Ok((rate, cost))
             };
-            let (ours, theirs) = (rate(&self.proxied).await?, rate(&crd).await?);
+            let ((ours, our_cost), (theirs, their_cost)) = (rate(&self.proxied).await?, rate(&crd).await?);
             report.row(
                 &format!("service account, {objects} objects: {what}, times the CRD"),
                 Goal::AtLeast(goal, Unit::Ratio),
                 ours / theirs,
-                &[format!("ours {ours:.1}/s"), format!("CRD {theirs:.1}/s")],
+                &[
+                    format!("ours {ours:.1}/s{our_cost}"),
+                    format!("CRD {theirs:.1}/s{their_cost}"),
+                ],
             );
         }
         Ok(())
@@ -178,7 +187,7 @@ fn heartbeat() -> Value {
 }
 
 /// Creates the account of a requester and interceptor, and returns its token.
-async fn service_account(plane: &ControlPlane) -> Result<String> {
+pub(crate) async fn service_account(plane: &ControlPlane) -> Result<String> {
     let (rbac, metadata) = ("rbac.authorization.k8s.io/v1", json!({ "name": NAMESPACE }));
     let rules = json!([
         {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a client-go program of this module, once per machine and version, and prints its path.
 #
-#   build.sh PROGRAM   informer (this folder), drain, encodings or typed (their folders), or example (examples/go)
+#   build.sh PROGRAM   informer (this folder), drain, encodings, load or typed (their folders), or example (examples/go)
 #   DRYDOCK_CACHE      where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
 # The clients of program typed are generated from the types of clients/go at each build, beside a copy of this module, so that no generated
