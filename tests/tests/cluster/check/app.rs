@@ -76,6 +76,10 @@ pub(super) enum Quirk {
     Repelled,
     /// It is pinned, and has an anti-affinity to the workload that it is named after.
     Repels,
+    /// A quota whose scope covers only its pods allows no further one.
+    ScopedQuota,
+    /// It is on a local volume, and shares a hook's group with the other workloads of its kind.
+    LocalInGroup,
 }
 
 impl Quirk {
@@ -85,6 +89,10 @@ impl Quirk {
 
     pub(super) const fn has_broken_hook(self) -> bool {
         matches!(self, Self::HookWithoutPort | Self::HookWithoutCronJob)
+    }
+
+    pub(super) const fn has_group(self) -> bool {
+        matches!(self, Self::Group | Self::LocalInGroup)
     }
 
     /// Whether a right prediction needs the cluster's nodes.
@@ -240,6 +248,16 @@ impl App {
                 NODES - 1,
                 Some(Budget::MaxUnavailable(1)),
             ));
+            apps.extend((0..NODES).map(|node| {
+                app(
+                    &format!("shard{node}"),
+                    "StatefulSet",
+                    1,
+                    Quirk::LocalInGroup,
+                    node,
+                    None,
+                )
+            }));
         }
         apps
     }
@@ -257,7 +275,12 @@ impl App {
     pub(super) fn is_tied(&self) -> bool {
         matches!(
             self.quirk,
-            Quirk::Pinned | Quirk::LocalVolume | Quirk::LocalMembers | Quirk::BesidePinned | Quirk::Repels
+            Quirk::Pinned
+                | Quirk::LocalVolume
+                | Quirk::LocalInGroup
+                | Quirk::LocalMembers
+                | Quirk::BesidePinned
+                | Quirk::Repels
         )
     }
 
@@ -308,7 +331,8 @@ impl App {
             kind => workload(kind, name, self.replicas),
         };
         base = base.pod_spec(json!({"schedulingGates": [{"name": "example.com/start"}]}));
-        if (self.lacks_room() && nodes == Nodes::Return && !self.is_paced()) || self.quirk == Quirk::Insecure
+        if (self.lacks_room() && nodes == Nodes::Return && !self.is_paced())
+            || matches!(self.quirk, Quirk::Insecure | Quirk::ScopedQuota)
         {
             // The prediction for these pods holds however long their surge waits.
             base = base.annotation(&format!("{SURGE}-timeout"), "3s");
@@ -346,8 +370,13 @@ impl App {
             ]})),
             Quirk::Tight | Quirk::Full => base.pod_spec(needs(&format!("example.com/{name}"))),
             Quirk::Competes => base.pod_spec(needs("cpu")),
-            Quirk::LocalVolume | Quirk::NetworkVolume => {
-                objects.extend(volume(scope, name, (self.quirk == Quirk::LocalVolume).then_some(host.as_str())));
+            Quirk::ScopedQuota => {
+                objects.push(object("ResourceQuota", name).spec(json!({"hard": {"pods": self.replicas.to_string()}, "scopes": ["CrossNamespacePodAffinity"]})));
+                let term = json!({"topologyKey": HOSTNAME, "labelSelector": own, "namespaces": ["absent"]});
+                base.pod_spec(json!({"affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "podAffinityTerm": term}]}}}))
+            }
+            Quirk::LocalVolume | Quirk::LocalInGroup | Quirk::NetworkVolume => {
+                objects.extend(volume(scope, name, (self.quirk != Quirk::NetworkVolume).then_some(host.as_str())));
                 base.pod_spec(mount)
             }
             Quirk::LocalMembers => {
@@ -420,6 +449,14 @@ impl App {
     pub(super) fn hook(&self) -> Option<Value> {
         let spec = match self.quirk {
             Quirk::Group => json!({"group": {"maxUnavailable": 1}, "timeoutSeconds": 600}),
+            Quirk::LocalInGroup if self.node == 0 => {
+                let shards: Vec<_> = (0..NODES).map(|node| format!("shard{node}")).collect();
+                let selector =
+                    json!({"matchExpressions": [{"key": "app", "operator": "In", "values": shards}]});
+                let spec =
+                    json!({"group": {"maxUnavailable": 1}, "timeoutSeconds": 600, "podSelector": selector});
+                return Some(object("EvictionHook", "shards").spec(spec));
+            }
             Quirk::Awaited => json!({"wait": {}, "timeoutSeconds": 1, "onFailure": "Continue"}),
             Quirk::HookWithoutPort => {
                 json!({"http": {"port": "absent", "path": "/"}, "timeoutSeconds": 1, "onFailure": "Continue"})

@@ -20,7 +20,7 @@ use drydock_tests::manual;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
-use self::app::{Nodes, Quirk};
+use self::app::{App, Nodes, Quirk};
 use self::scene::Scene;
 use self::upgrade::{Drainer, Harm, Harms};
 use crate::fixture::{Api, BarePlane, Build as _, POOL, Shell, TIMEOUT, condition, object, path_of};
@@ -96,10 +96,17 @@ impl Prediction {
         let errors = scene.apps.iter().filter_map(|app| {
             let found = self.outcome(scene, &format!("{}/{}", app.kind.to_lowercase(), app.name));
             // Without the bridge, it predicts Drydock's own drain, which evicts such a pod only with the consent that the test gives.
+            // A hook that works gives that consent too.
             let is_protected = app.kind == "Pod"
+                && app.quirk != Quirk::Awaited
                 && drainer == Drainer::Drydock
                 && self.report["installation"] == "Installed";
-            let harm = if is_protected {
+            // Which workloads of a group block depends on the order of the nodes.
+            let blocks_in_group = |other: &App| {
+                [app.quirk, other.quirk] == [Quirk::LocalInGroup; 2]
+                    && harms.get(&other.name) == Some(&Harm::Blocks)
+            };
+            let harm = if is_protected || scene.apps.iter().any(blocks_in_group) {
                 Some(Harm::Blocks)
             } else {
                 harms.get(&app.name).copied()
@@ -110,7 +117,7 @@ impl Prediction {
                 || (!self.can_read_nodes && drainer == Drainer::Drydock);
             // Without the nodes or the hooks, it cannot know the harm. It still must not deny that there is any.
             let lacks_facts = (app.quirk.needs_nodes() && !self.can_read_nodes)
-                || (app.quirk == Quirk::Group && !self.is_installed);
+                || (app.quirk.has_group() && !self.is_installed);
             let outcome = found.and_then(|one| one[drainer.column()].as_str());
             vague += usize::from(matches!(outcome, Some("MayGoDown" | "MayBlock")));
             let is_right = match outcome {

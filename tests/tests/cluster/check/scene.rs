@@ -67,7 +67,7 @@ impl Scene {
             .await?;
         }
         scene.break_pods().await?;
-        if scene.apps.iter().any(|app| app.quirk == Quirk::Insecure) {
+        if scene.has(Quirk::Insecure) {
             let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
             scope.patch(&format!("/api/v1/namespaces/{name}"), labels).await?;
         }
@@ -90,6 +90,10 @@ impl Scene {
             scope.until(&path, is_counted).await?;
         }
         Ok(scene)
+    }
+
+    pub(super) fn has(&self, quirk: Quirk) -> bool {
+        self.apps.iter().any(|app| app.quirk == quirk)
     }
 
     /// Adds a node with the resources and labels of that with this index.

@@ -72,6 +72,7 @@ const SHAPES: &[Shape] = &[
     ("Rollout", 2, Quirk::None, false, Some(Budget::MaxUnavailable(1))),
     ("Rollout", NODES, Quirk::HostPort, false, None),
     ("Rollout", 1, Quirk::None, false, None),
+    ("Deployment", 1, Quirk::ScopedQuota, true, None),
 ];
 
 /// The shapes of this seed, with the workloads that they need.

@@ -37,7 +37,7 @@ pub(super) type Harms = BTreeMap<String, Harm>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Drainer {
     Kubectl,
-    /// A rollout or, where nodes are replaced, a drain of each.
+    /// A rollout or, where nodes are replaced or pods are never replaced, a drain of each.
     Drydock,
 }
 
@@ -57,7 +57,10 @@ impl Drainer {
             harms: Harms::new(),
         };
         match (self, scene.nodes) {
-            (Self::Drydock, Nodes::Return) => Box::pin(upgrade.with_rollout(plugin)).await?,
+            // A rollout would rightly stop, to wait for a workload that never recovers.
+            (Self::Drydock, Nodes::Return) if !scene.has(Quirk::Insecure) => {
+                Box::pin(upgrade.with_rollout(plugin)).await?;
+            }
             _ => Box::pin(upgrade.node_by_node(plugin)).await?,
         }
         Ok(upgrade.harms)
@@ -91,6 +94,9 @@ impl Upgrade<'_> {
             drain.start_kill().ok();
             drain.wait().await.context("end the drain")?;
             match scene.nodes {
+                Nodes::Return if self.drainer == Drainer::Drydock => {
+                    plugin.ok(&format!("cancel {node} --wait")).await?;
+                }
                 Nodes::Return => scope.set_unschedulable(&node, false).await?,
                 Nodes::Replaced => self.remove(&node).await?,
             }
@@ -244,7 +250,9 @@ impl Upgrade<'_> {
         }
         let is_surge_stuck = pods.len() > app.replicas && pods.iter().all(|pod| is_settled(pod));
         let is_stuck = has_two || (is_closed && (has_settled || is_surge_stuck));
-        if is_stuck && !left.is_empty() && left.iter().all(awaits_eviction) {
+        // The first shard has taken the group's only slot, and is lost with its node.
+        let never_gets_slot = lacks_slot && app.quirk == Quirk::LocalInGroup;
+        if never_gets_slot || (is_stuck && !left.is_empty() && left.iter().all(awaits_eviction)) {
             self.harms.insert(app.name.clone(), Harm::Blocks);
             for pod in left {
                 self.scene.scope.delete(&path_of(pod)).await?;
