@@ -18,9 +18,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_client::GROUP;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::{GROUP, KINDS};
+use drydock_proto::kinds::KINDS;
 use drydock_storage::{Health as StoreHealth, Store};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};

@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use drydock_client::GROUP;
 use drydock_machinery::clock::{self, Clock as _};
-use drydock_proto::kinds::{GROUP, KINDS};
+use drydock_proto::kinds::KINDS;
 use drydock_storage::clock::{Clock as _, SystemClock};
 use drydock_storage::etcd::{self, EtcdOpenError, EtcdOptions, EtcdStore, EtcdTransferError};
 use drydock_storage::rocks::{self, MaintenanceError, OpenError, Progress, RocksStore};

@@ -1,8 +1,8 @@
 //! Finds the objects that point kube-apiserver at this installation: its `APIService`s and its webhooks.
 
+use drydock_client::GROUP;
 use drydock_drain::stand_in;
 use drydock_drain::webhooks::AdmissionWebhook;
-use drydock_proto::kinds::GROUP;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration, WebhookClientConfig,
 };

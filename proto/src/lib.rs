@@ -6,7 +6,7 @@
 //! - [`protobuf`]: the protobuf messages of the kinds, as tables of field numbers.
 //! - [`storage`]: the records of the storage engine.
 //!
-//! The Rust types of the current version are in [`drydock_client`]; new programs depend on that crate. Types drop fields
+//! The Rust types of the current version are in [`drydock_client`]. Types drop fields
 //! they do not know, so the server never writes back an object decoded into them: handlers work on JSON values.
 
 pub mod kinds;

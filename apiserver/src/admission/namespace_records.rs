@@ -10,7 +10,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use drydock_proto::kinds::{GROUP, evictionhook};
+use drydock_client::GROUP;
+use drydock_proto::kinds::evictionhook;
 use drydock_storage::{
     At, Damaged, Entry, Key, KeyRange, Outcome, Page, Removable, Revision, Store, StoreError, Transaction,
     Value,

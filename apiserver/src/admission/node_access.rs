@@ -34,6 +34,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drydock_client::GROUP;
 use drydock_client::nodeagent::{NODE_UID_ANNOTATION, SHUTDOWN_ANNOTATION};
 use drydock_client::nodemaintenance::{
     Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
@@ -42,7 +43,6 @@ use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, TEMPLATE_ANNOTATION, UI
 use drydock_connect::OWN_NODE_WARNING;
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::selector::NodeMatcher;
-use drydock_proto::kinds::GROUP;
 use drydock_proto::kinds::{nodemaintenance, noderollout};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

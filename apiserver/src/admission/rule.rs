@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use drydock_client::GROUP;
 use drydock_machinery::field_error::quoted;
-use drydock_proto::kinds::{GROUP, Kind};
+use drydock_proto::kinds::Kind;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 

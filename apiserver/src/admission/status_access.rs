@@ -15,10 +15,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::GROUP;
 use drydock_client::evictionhook::{INTERCEPTOR_DOMAIN, hook_name};
 use drydock_client::evictionrequest::{CANCELED, EVICTED, EvictionRequestStatus, InterceptorStatus};
 use drydock_machinery::field_error::quoted;
-use drydock_proto::kinds::{GROUP, evictioninterceptor, evictionrequest};
+use drydock_proto::kinds::{evictioninterceptor, evictionrequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;

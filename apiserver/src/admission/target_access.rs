@@ -3,7 +3,8 @@
 //! The response must not reveal whether the pod exists, so the pod is never looked up here. Updates of `status`, which
 //! interceptors send, require no such permission. Nor do updates that change nothing but `managedFields`.
 
-use drydock_proto::kinds::{GROUP, evictionrequest};
+use drydock_client::GROUP;
+use drydock_proto::kinds::evictionrequest;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;

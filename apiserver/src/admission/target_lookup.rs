@@ -7,8 +7,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use drydock_client::GROUP;
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use drydock_proto::kinds::{GROUP, evictionrequest};
+use drydock_proto::kinds::evictionrequest;
 use serde_json::Value;
 
 use super::pod_interceptors::{self, InterceptorRules};

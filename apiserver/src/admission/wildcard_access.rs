@@ -11,7 +11,8 @@
 //!
 //! EvictionRequests are covered by [`super::target_access`] and [`super::status_access`].
 
-use drydock_proto::kinds::{GROUP, evictioninterceptor, evictionrequest};
+use drydock_client::GROUP;
+use drydock_proto::kinds::{evictioninterceptor, evictionrequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 

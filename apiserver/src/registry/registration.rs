@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use drydock_client::GROUP;
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::schema::{SchemaError, Structural};
-use drydock_proto::kinds::{Face as KindVersion, GROUP, Kind};
+use drydock_proto::kinds::{Face as KindVersion, Kind};
 use drydock_proto::protobuf::message_of_kind;
 use serde_json::Value;
 

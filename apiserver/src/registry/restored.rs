@@ -5,10 +5,11 @@
 //! The controller ignores the annotation of an EvictionRequest while a NodeMaintenance among its requesters still drains the
 //! pod's node.
 
-use drydock_client::evictionrequest::EvictionRequest;
-use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_client::evictionrequest::{self, EvictionRequest};
+use drydock_client::nodemaintenance::{self, NodeMaintenance, Stage};
+use drydock_client::noderollout;
 use drydock_connect::objects::decode_value;
-use drydock_proto::kinds::{evictionrequest, nodemaintenance, noderollout};
+use drydock_proto::kinds;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -61,11 +62,11 @@ pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &V
 /// The name of the annotation to set on a restored object; `None` if the object has finished or its kind starts no drain or
 /// eviction.
 fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
-    if kind == nodemaintenance::KIND.kind {
+    if kind == kinds::nodemaintenance::KIND.kind {
         let is_complete =
             decode_value::<NodeMaintenance>(object).is_ok_and(|it| it.spec.stage == Stage::Complete);
         (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
-    } else if kind == noderollout::KIND.kind {
+    } else if kind == kinds::noderollout::KIND.kind {
         let conditions = object
             .pointer("/status/conditions")
             .and_then(|all| all.as_array());
@@ -74,7 +75,7 @@ fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
             .flatten()
             .any(|it| it["type"] == noderollout::COMPLETE && it["status"] == "True");
         (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
-    } else if kind == evictionrequest::KIND.kind {
+    } else if kind == kinds::evictionrequest::KIND.kind {
         let is_finished = decode_value::<EvictionRequest>(object).is_ok_and(|it| it.is_finished());
         (!is_finished).then_some(evictionrequest::RESTORED_ANNOTATION)
     } else {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use drydock_proto::kinds::GROUP;
+use drydock_client::GROUP;
 use drydock_storage::StoreError;
 
 use crate::audit::AuditError;

@@ -1,7 +1,8 @@
 //! What the stand-in responds. It is the same for every client and contains no stored data, so nobody is authenticated.
 
+use drydock_client::GROUP;
 use drydock_drain::stand_in::{CAUSE, MESSAGE, VERB};
-use drydock_proto::kinds::{GROUP, KINDS};
+use drydock_proto::kinds::KINDS;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, IF_NONE_MATCH};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};

@@ -11,7 +11,6 @@ mod hidden;
 pub mod nodemaintenance;
 pub mod noderollout;
 
-pub use drydock_client::GROUP;
 use serde_json::Value;
 
 /// Whether objects of a kind are in a namespace.

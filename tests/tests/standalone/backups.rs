@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use drydock_proto::kinds::{evictionrequest, nodemaintenance};
+use drydock_client::{evictionrequest, nodemaintenance};
 use drydock_tests::clients::{Protocol, eventually};
 use drydock_tests::cluster::own_binaries;
 use drydock_tests::files::files_with;

@@ -1,6 +1,6 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::{EvictionHook, EvictionHookSpec, EvictionHookStatus};
+use drydock_client::evictionhook::{EvictionHookSpec, EvictionHookStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]

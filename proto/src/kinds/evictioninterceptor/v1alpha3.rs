@@ -1,6 +1,6 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::{EvictionInterceptor, EvictionInterceptorSpec, EvictionInterceptorStatus};
+use drydock_client::evictioninterceptor::{EvictionInterceptorSpec, EvictionInterceptorStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]

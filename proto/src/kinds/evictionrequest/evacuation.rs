@@ -10,13 +10,13 @@
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
+use drydock_client::evictionrequest::{CancellationPolicy, INSTIGATORS_FINALIZER, PodReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::single::{self, Fields};
-use super::{CancellationPolicy, PodReference};
 use crate::kinds::hidden::{hide, keep_hidden, members, members_mut, object_mut, set, text};
 use crate::kinds::{Alias, CollectionFinalizers, Context, Conversion, ConversionError, Face, Names};
 
@@ -28,7 +28,7 @@ pub const PROGRESS_DEADLINE_SECONDS: RangeInclusive<i32> = 600..=21_600;
 pub const INSTIGATOR_PREFIX: &str = "evacuation.coordination.k8s.io/instigator_";
 /// The finalizer of an Evacuation that was deleted while it had instigators. It does not hold a request any more that has
 /// no requesters or is final.
-pub const HOLD_FINALIZER: &str = super::INSTIGATORS_FINALIZER;
+pub const HOLD_FINALIZER: &str = INSTIGATORS_FINALIZER;
 /// The annotation with `spec.evacuators` as JSON, if the pod declares evacuators: the hub has no priorities or roles.
 pub const EVACUATORS_ANNOTATION: &str = "evacuation.coordination.k8s.io/evacuators";
 /// The maximum length of the prefix of the pod's name in the name of an Evacuation, in bytes.

@@ -6,7 +6,6 @@ mod single;
 pub mod v1alpha1;
 pub mod v1alpha3;
 
-pub use drydock_client::evictionrequest::*;
 use serde_json::Value;
 
 use super::{Face, Kind, Scope};

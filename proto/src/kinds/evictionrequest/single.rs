@@ -10,9 +10,9 @@
 
 use std::collections::HashSet;
 
+use drydock_client::evictionrequest::{CANCELED, EVICTED};
 use serde_json::{Map, Value, json};
 
-use super::{CANCELED, EVICTED};
 use crate::kinds::hidden::{members, members_mut, object_mut, set, text};
 
 /// What the fields of a revision are called in `status`.

@@ -3,13 +3,13 @@
 
 use std::collections::HashMap;
 
+use drydock_client::evictionrequest::{CancellationPolicy, EvictionType, PodReference, TargetInterceptor};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::single::{self, Fields};
-use super::{CancellationPolicy, EvictionType, PodReference, TargetInterceptor};
 use crate::kinds::hidden::{hide, keep_hidden, members, members_mut, object_mut, set, text};
 use crate::kinds::{Context, Conversion, ConversionError, Face};
 

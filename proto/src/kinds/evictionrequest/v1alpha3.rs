@@ -1,6 +1,6 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-use super::{EvictionRequestSpec, EvictionRequestStatus};
+use drydock_client::evictionrequest::{EvictionRequestSpec, EvictionRequestStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]

@@ -3,8 +3,6 @@
 pub mod v1alpha1;
 pub mod v1alpha3;
 
-pub use drydock_client::nodemaintenance::*;
-
 use super::{Face, Kind, Scope};
 
 /// The names, scope and faces of the kind.

@@ -1,12 +1,12 @@
 //! Version v1alpha1, as Kubernetes' KEP-4212 proposes it: a spec without the options of a drain, and a status without the
 //! drain of each node, counts of nodes, and blockers.
 
+use drydock_client::nodemaintenance::{DrainPlanEntry, NodeSelector, Stage, StageStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{DrainPlanEntry, NodeSelector, Stage, StageStatus};
 use crate::kinds::hidden::{hide, keep_hidden, members_mut};
 use crate::kinds::{Context, Conversion, ConversionError, Face};
 

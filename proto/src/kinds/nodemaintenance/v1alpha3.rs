@@ -1,6 +1,6 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-use super::{NodeMaintenanceSpec, NodeMaintenanceStatus};
+use drydock_client::nodemaintenance::{NodeMaintenanceSpec, NodeMaintenanceStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]

@@ -2,8 +2,6 @@
 
 pub mod v1alpha3;
 
-pub use drydock_client::noderollout::*;
-
 use super::{Face, Kind, Scope};
 
 /// The names, scope and faces of the kind.

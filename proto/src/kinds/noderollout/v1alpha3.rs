@@ -1,9 +1,7 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-use drydock_client::noderollout::Timeouts;
+use drydock_client::noderollout::{NodeRolloutSpec, NodeRolloutStatus, Timeouts};
 use serde_json::{Value, json};
-
-pub use super::{NodeRollout, NodeRolloutSpec, NodeRolloutStatus};
 
 /// The default of `spec.template.entryTimeoutSeconds`.
 pub const ENTRY_TIMEOUT_SECONDS: i32 = 30;

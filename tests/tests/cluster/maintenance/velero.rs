@@ -1,7 +1,7 @@
 //! A Velero restore, imitated: it creates each object again without its status, and labels it.
 
 use anyhow::{Result, ensure};
-use drydock_proto::kinds::nodemaintenance::RESTORED_ANNOTATION;
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use serde_json::{Value, json};
 
 use crate::fixture::{
