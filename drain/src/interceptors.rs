@@ -9,7 +9,7 @@ use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::DEFAULT_HEARTBEAT_DEADLINE_SECONDS;
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
-use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
+use drydock_machinery::interceptors::{Declarations, resolve};
 pub use drydock_machinery::interceptors::{Interceptor, RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Namespace;
@@ -164,7 +164,7 @@ pub fn of_pod(
     // Allow the names of the matching rules and hooks: drydock-apiserver validated them when it stored those objects.
     let mut allowed = allowed.clone();
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
-    let resolved = resolve_with_hooks(&declarations, &acting, &allowed);
+    let resolved = resolve(&declarations, &acting, &allowed);
     let lifts = |one: &Interceptor| {
         let hooks = hooks
             .iter()

@@ -41,9 +41,6 @@ pub enum CompileError {
     /// The expression calls an undeclared function.
     #[error("undeclared reference to function '{0}'")]
     UndeclaredFunction(String),
-    /// The expression uses a CEL feature that is not supported. Never returned; kept for compatibility.
-    #[error("{0}")]
-    Unsupported(&'static str),
     /// The expression cannot evaluate to a boolean.
     #[error("must evaluate to bool")]
     NotBoolean,
@@ -61,12 +58,6 @@ pub enum EvaluateError {
     /// The result is not a boolean.
     #[error("must evaluate to bool")]
     NotBoolean,
-    /// The expression has loops, and a list or map exceeds their limit. Never returned; kept for compatibility.
-    #[error("a list or map has more than {max} items, too many for the loops of the expression")]
-    TooManyItems {
-        /// The limit.
-        max: usize,
-    },
     /// The library panicked, or no thread was left.
     #[error("could not be evaluated")]
     Failed,

@@ -29,7 +29,7 @@ pub mod rule;
 mod surge;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use drydock_client::evictioninterceptor::{CONTROLLER_PRIORITY, EvictionInterceptor, InterceptorRole};
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION, MAX_INTERCEPTORS};
@@ -42,21 +42,6 @@ use self::annotation::{Priority, excerpt, name_in_key, names_in, normalized};
 pub use self::declarations::Declarations;
 use crate::field_error::FieldPath;
 use crate::names::AllowedNames;
-
-/// The input of [`order`]: [`Declarations`] without priorities of responders and without built-in interceptors.
-#[derive(Debug, Clone)]
-pub struct Sources<'a> {
-    /// The names in `spec.evictionInterceptors`.
-    pub eviction_interceptors: Vec<&'a str>,
-    /// The names in `spec.evictionResponders`.
-    pub eviction_responders: Vec<&'a str>,
-    /// The pod's annotations.
-    pub annotations: &'a BTreeMap<String, String>,
-    /// The EvictionInterceptor objects that match the pod.
-    pub rules: Vec<RuleSource<'a>>,
-    /// Whether a DaemonSet controls the pod, and it is no static pod.
-    pub has_daemon_set: bool,
-}
 
 /// An EvictionInterceptor object that matches the pod. The derived order is that in which rules get the role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +78,8 @@ pub struct Interceptor {
 /// A pod's interceptors, and what is wrong with their declarations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolved {
-    /// As [`Order::interceptors`].
+    /// The interceptors in the order of their activation, imperative eviction last. All declared ones and no other when
+    /// there are too many.
     pub interceptors: Vec<Interceptor>,
     /// Faults that leave no doubt about who is to run.
     pub warnings: Vec<String>,
@@ -101,18 +87,6 @@ pub struct Resolved {
     pub unreadable: Vec<String>,
     /// The value of [`EVACUATORS_ANNOTATION`], if the pod declares an evacuator.
     pub evacuators: Option<String>,
-    /// Set when the pod declares more interceptors than a request can contain.
-    pub excess: Option<TooManyInterceptors>,
-}
-
-/// The result of [`order`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Order {
-    /// The interceptors in the order of their activation, imperative eviction last. All declared ones and no other when
-    /// there are too many.
-    pub interceptors: Vec<Interceptor>,
-    /// Faulty declarations, each with its fault.
-    pub skipped: Vec<String>,
     /// Set when the pod declares more interceptors than a request can contain.
     pub excess: Option<TooManyInterceptors>,
 }
@@ -127,42 +101,10 @@ pub struct TooManyInterceptors {
     pub beyond: String,
 }
 
-/// [`resolve`] for callers that treat all faults alike.
-#[must_use]
-pub fn order(sources: &Sources<'_>, allowed: &AllowedNames) -> Order {
-    let declarations = Declarations {
-        eviction_interceptors: sources.eviction_interceptors.clone(),
-        eviction_responders: sources
-            .eviction_responders
-            .iter()
-            .map(|name| (*name, None))
-            .collect(),
-        rules: sources.rules.clone(),
-        has_daemon_set: sources.has_daemon_set,
-        ..Declarations::of_annotations(sources.annotations)
-    };
-    let resolved = resolve(&declarations, allowed);
-    Order {
-        interceptors: resolved.interceptors,
-        skipped: [resolved.unreadable, resolved.warnings].concat(),
-        excess: resolved.excess,
-    }
-}
-
-/// [`resolve_with_hooks`] for a pod without a hook that calls it or runs a Job.
-#[must_use]
-pub fn resolve(sources: &Declarations<'_>, allowed: &AllowedNames) -> Resolved {
-    resolve_with_hooks(sources, &[], allowed)
-}
-
 /// The order of a pod's interceptors. `acting_hooks` are the names of those among the rules that call the pod or run a Job.
 /// `allowed` contains the reserved names that may be used.
 #[must_use]
-pub fn resolve_with_hooks(
-    sources: &Declarations<'_>,
-    acting_hooks: &[&str],
-    allowed: &AllowedNames,
-) -> Resolved {
+pub fn resolve(sources: &Declarations<'_>, acting_hooks: &[&str], allowed: &AllowedNames) -> Resolved {
     let mut collector = Collector {
         declarations: Vec::new(),
         warnings: Vec::new(),

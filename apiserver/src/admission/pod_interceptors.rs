@@ -17,7 +17,7 @@ use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_connect::objects::decode_value;
 use drydock_machinery::interceptors::hook::{Selection, calls_or_runs_job};
 use drydock_machinery::interceptors::rule::Rule;
-use drydock_machinery::interceptors::{Declarations, RuleSource, resolve_with_hooks};
+use drydock_machinery::interceptors::{Declarations, RuleSource, resolve};
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::selector::label::may_match;
 use futures_util::future::BoxFuture;
@@ -110,7 +110,7 @@ pub(super) async fn interceptor_order(
     declarations.rules = registered
         .chain(selecting.map(|(hook, _)| hook.source()))
         .collect();
-    let order = resolve_with_hooks(&declarations, &acting, rules.names());
+    let order = resolve(&declarations, &acting, rules.names());
     if order.excess.is_some() || !order.unreadable.is_empty() {
         return Ok(None);
     }

@@ -101,85 +101,6 @@ fn finish(written: serde_json::Result<()>) {
     written.expect("a value is always serializable");
 }
 
-/// The offset for `"resourceVersion":"N",` in the canonical JSON of a stored object. `None` if the text is not an object
-/// with `metadata.uid`.
-///
-/// The scan skips values without decoding them and ends at `metadata.uid`.
-#[must_use]
-pub fn splice_offset(stored: &[u8]) -> Option<usize> {
-    let metadata = member(stored, 0, b"metadata")?;
-    let uid = member(stored, metadata.value, b"uid")?;
-    Some(uid.key)
-}
-
-/// The offsets of a member of an object.
-struct Member {
-    key: usize,
-    value: usize,
-}
-
-/// Finds a member of the object that starts at `at`. `name` must not need escapes.
-fn member(bytes: &[u8], at: usize, name: &[u8]) -> Option<Member> {
-    if bytes.get(at) != Some(&b'{') {
-        return None;
-    }
-    let mut key = at + 1;
-    while bytes.get(key) == Some(&b'"') {
-        let colon = skip(bytes, key)?;
-        let value = colon + 1;
-        if bytes.get(key + 1..colon - 1) == Some(name) {
-            return Some(Member { key, value });
-        }
-        let end = skip(bytes, value)?;
-        if bytes.get(end) != Some(&b',') {
-            return None;
-        }
-        key = end + 1;
-    }
-    None
-}
-
-/// The end of the compact JSON value that starts at `at`.
-fn skip(bytes: &[u8], at: usize) -> Option<usize> {
-    let mut depth = 0_usize;
-    let mut here = at;
-    loop {
-        match bytes.get(here)? {
-            b'"' => {
-                here += 1;
-                loop {
-                    match bytes.get(here)? {
-                        b'"' => break,
-                        b'\\' => here += 2,
-                        _ => here += 1,
-                    }
-                }
-                here += 1;
-            }
-            b'{' | b'[' => {
-                depth += 1;
-                here += 1;
-            }
-            b'}' | b']' => {
-                depth = depth.checked_sub(1)?;
-                here += 1;
-            }
-            b',' | b':' if depth > 0 => here += 1,
-            _ => {
-                while bytes
-                    .get(here)
-                    .is_some_and(|byte| !matches!(byte, b',' | b'}' | b']'))
-                {
-                    here += 1;
-                }
-            }
-        }
-        if depth == 0 {
-            return Some(here);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -206,11 +127,6 @@ mod tests {
                 "resourceVersion": "4", "uid": "u"}}),
         ] {
             let stored = encode_stored(&object).unwrap();
-            assert_eq!(
-                splice_offset(&stored.bytes),
-                Some(stored.resource_version_at),
-                "{object}"
-            );
             object["metadata"]["resourceVersion"] = "7".into();
             assert_eq!(spliced(&stored, 7), encode(&object), "{object}");
         }
@@ -225,10 +141,7 @@ mod tests {
             json!({"metadata": {"name": "uid"}}),
         ] {
             assert_eq!(encode_stored(&object), None);
-            assert_eq!(splice_offset(&encode(&object)), None);
         }
-        assert_eq!(splice_offset(b"{\"metadata\":{\"uid"), None);
-        assert_eq!(splice_offset(b"{\"a\":}"), None);
     }
 
     #[test]

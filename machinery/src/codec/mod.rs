@@ -26,7 +26,7 @@ pub(crate) use crate::decode_error::location::{Location, Segment};
 pub use crate::decode_error::strict::{
     FieldValidation, StrictError, cannot_be_handled, strict_errors, strict_errors_in, strict_yaml_error,
 };
-pub use encode::{Stored, encode, encode_pretty, encode_stored, splice_offset};
+pub use encode::{Stored, encode, encode_pretty, encode_stored};
 
 /// A decoded body: the value, and its duplicate keys.
 #[derive(Debug, Clone, PartialEq)]

@@ -38,7 +38,7 @@ mod tests {
             has_daemon_set: true,
             ..Declarations::default()
         };
-        let order = resolve(&declarations, &AllowedNames::default()).interceptors;
+        let order = resolve(&declarations, &[], &AllowedNames::default()).interceptors;
         let names: Vec<_> = order.iter().map(|one| one.name.as_str()).collect();
         assert_eq!(
             names,

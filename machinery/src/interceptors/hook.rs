@@ -172,18 +172,6 @@ impl Conditions {
         })
     }
 
-    /// Whether [`Self::when`] reads the pod.
-    #[must_use]
-    pub const fn has_when(&self) -> bool {
-        self.when.is_some()
-    }
-
-    /// Whether [`Self::until`] reads the pod.
-    #[must_use]
-    pub const fn has_until(&self) -> bool {
-        self.until.is_some()
-    }
-
     /// Whether the action is to run for the pod. True without an expression.
     ///
     /// # Errors
@@ -259,7 +247,7 @@ mod tests {
         let annotations = labels(&json!({LIST_ANNOTATION: "a.io, Other.hook.drydock, hook.drydock"}));
         let mut declarations = Declarations::of_annotations(&annotations);
         declarations.rules.push(selection.source());
-        let order = resolve(&declarations, &AllowedNames::default());
+        let order = resolve(&declarations, &[], &AllowedNames::default());
         let names: Vec<&str> = order.interceptors.iter().map(|one| one.name.as_str()).collect();
         assert_eq!(names, ["db.hook.drydock", "a.io", "imperative-eviction.k8s.io"]);
         assert_eq!(order.interceptors[0].source, "evictionhook/db");

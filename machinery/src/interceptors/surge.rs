@@ -27,7 +27,7 @@ pub(super) fn move_before_hand_over(order: &mut Vec<Interceptor>, acting_hooks: 
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Declarations, RuleSource, resolve_with_hooks};
+    use super::super::{Declarations, RuleSource, resolve};
     use super::*;
     use crate::names::AllowedNames;
 
@@ -59,7 +59,7 @@ mod tests {
             .map(String::as_str)
             .filter(|name| name.starts_with("call"))
             .collect();
-        let mut order = resolve_with_hooks(&declarations, &acting, &AllowedNames::default()).interceptors;
+        let mut order = resolve(&declarations, &acting, &AllowedNames::default()).interceptors;
         order.pop();
         let labels: Vec<_> = order
             .iter()

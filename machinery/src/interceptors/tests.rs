@@ -1,31 +1,22 @@
 //! The order of interceptors from each source.
 
+use std::collections::BTreeMap;
+
 use super::*;
 
-/// A pod without declarations, to be changed by a test.
-fn sources(annotations: &BTreeMap<String, String>) -> Sources<'_> {
-    Sources {
-        eviction_interceptors: Vec::new(),
-        eviction_responders: Vec::new(),
-        annotations,
-        rules: Vec::new(),
-        has_daemon_set: false,
-    }
-}
-
-fn names(order: &Order) -> Vec<&str> {
+fn names(order: &Resolved) -> Vec<&str> {
     order.interceptors.iter().map(|one| one.name.as_str()).collect()
 }
 
 /// Checks the declared order (without imperative eviction) and how many declarations are faulty.
 #[track_caller]
-fn check(sources: &Sources<'_>, expected: &[&str], skipped: usize) -> Order {
-    let order = order(sources, &AllowedNames::default());
+fn check(sources: &Declarations<'_>, expected: &[&str], faults: usize) -> Resolved {
+    let order = resolve(sources, &[], &AllowedNames::default());
     let all = names(&order);
     let (last, declared) = all.split_last().unwrap();
     assert_eq!(*last, IMPERATIVE_EVICTION);
     assert_eq!(declared, expected);
-    assert_eq!(order.skipped.len(), skipped, "{:?}", order.skipped);
+    assert_eq!(order.unreadable.len() + order.warnings.len(), faults, "{order:?}");
     assert_eq!(order.excess, None);
     order
 }
@@ -51,16 +42,16 @@ fn priority(name: &str) -> String {
 
 #[test]
 fn pod_without_declarations_has_only_imperative_eviction() {
-    check(&sources(&annotations(&[])), &[], 0);
+    check(&Declarations::of_annotations(&annotations(&[])), &[], 0);
 }
 
 #[test]
 fn spec_fields_keep_their_order_and_precede_the_list_annotation() {
     let annotations = annotations(&[(LIST_ANNOTATION, "a.example.com, z.example.com")]);
-    let sources = Sources {
+    let sources = Declarations {
         eviction_interceptors: vec!["y.example.com", "b.example.com"],
-        eviction_responders: vec!["c.example.com", "y.example.com"],
-        ..sources(&annotations)
+        eviction_responders: vec![("c.example.com", None), ("y.example.com", None)],
+        ..Declarations::of_annotations(&annotations)
     };
     let expected = [
         "y.example.com",
@@ -91,13 +82,13 @@ fn annotations_and_rules_are_ordered_by_priority_then_name() {
         ),
         (LIST_ANNOTATION, "listed.example.com"),
     ]);
-    let sources = Sources {
+    let sources = Declarations {
         rules: vec![
             rule("b.example.com", 20_000),
             rule("a.example.com/sub", 20_000),
             rule("zero.example.com", 0),
         ],
-        ..sources(&annotations)
+        ..Declarations::of_annotations(&annotations)
     };
     let expected = [
         "a.example.com/sub",
@@ -122,9 +113,9 @@ fn repeated_name_counts_once_at_its_highest_position() {
         (&priority("a.example.com"), "5"),
         (LIST_ANNOTATION, "b.example.com,a.example.com"),
     ]);
-    let sources = Sources {
+    let sources = Declarations {
         rules: vec![rule("b.example.com", 1), rule("a.example.com", 100_000)],
-        ..sources(&annotations)
+        ..Declarations::of_annotations(&annotations)
     };
     check(&sources, &["a.example.com", "b.example.com"], 0);
 }
@@ -146,16 +137,20 @@ fn malformed_annotations_are_reported() {
             (&priority("good.example.com"), "1"),
         ]);
         check(
-            &sources(&annotations),
+            &Declarations::of_annotations(&annotations),
             &["bad.example.com", "good.example.com"],
             1,
         );
     }
     for name in ["nodots", "a_b.example.com", "made-up.k8s.io", ""] {
-        check(&sources(&annotations(&[(&priority(name), "5")])), &[], 1);
+        check(
+            &Declarations::of_annotations(&annotations(&[(&priority(name), "5")])),
+            &[],
+            1,
+        );
     }
     let list = annotations(&[(LIST_ANNOTATION, "a.example.com,,B,")]);
-    check(&sources(&list), &["a.example.com"], 1);
+    check(&Declarations::of_annotations(&list), &["a.example.com"], 1);
 }
 
 #[test]
@@ -164,9 +159,9 @@ fn controller_role_is_assigned_once() {
         (&priority("a.example.com"), "10000/controller"),
         (&priority("b.example.com"), "10000/controller"),
     ]);
-    let sources = Sources {
+    let sources = Declarations {
         rules: vec![rule("c.example.com", CONTROLLER_PRIORITY)],
-        ..sources(&annotations)
+        ..Declarations::of_annotations(&annotations)
     };
     check(&sources, &["a.example.com", "b.example.com"], 2);
 }
@@ -176,7 +171,7 @@ fn allowed_reserved_names_are_accepted() {
     let annotations = annotations(&[(LIST_ANNOTATION, "mine.k8s.io")]);
     let mut allowed = AllowedNames::default();
     allowed.extend(["mine.k8s.io".to_owned()]);
-    let order = order(&sources(&annotations), &allowed);
+    let order = resolve(&Declarations::of_annotations(&annotations), &[], &allowed);
     assert_eq!(names(&order), ["mine.k8s.io", IMPERATIVE_EVICTION]);
 }
 
@@ -184,7 +179,7 @@ fn allowed_reserved_names_are_accepted() {
 fn imperative_eviction_is_always_last() {
     let list = format!("{IMPERATIVE_EVICTION},a.example.com");
     check(
-        &sources(&annotations(&[(LIST_ANNOTATION, &list)])),
+        &Declarations::of_annotations(&annotations(&[(LIST_ANNOTATION, &list)])),
         &["a.example.com"],
         0,
     );
@@ -193,10 +188,10 @@ fn imperative_eviction_is_always_last() {
 #[test]
 fn daemon_set_interceptor_follows_declared_ones_of_its_priority() {
     let annotations = annotations(&[(LIST_ANNOTATION, "a.example.com")]);
-    let sources = Sources {
+    let sources = Declarations {
         rules: vec![rule("low.example.com", 1)],
         has_daemon_set: true,
-        ..sources(&annotations)
+        ..Declarations::of_annotations(&annotations)
     };
     check(
         &sources,
@@ -215,12 +210,20 @@ fn listing(count: usize) -> BTreeMap<String, String> {
 
 #[test]
 fn more_than_fifteen_interceptors_are_too_many() {
-    let fitting = order(&sources(&listing(15)), &AllowedNames::default());
+    let fitting = resolve(
+        &Declarations::of_annotations(&listing(15)),
+        &[],
+        &AllowedNames::default(),
+    );
     assert_eq!(
         (fitting.interceptors.len(), fitting.excess),
         (MAX_INTERCEPTORS, None)
     );
-    let order = order(&sources(&listing(17)), &AllowedNames::default());
+    let order = resolve(
+        &Declarations::of_annotations(&listing(17)),
+        &[],
+        &AllowedNames::default(),
+    );
     let excess = order.excess.as_ref().unwrap();
     assert_eq!(
         (excess.count, excess.beyond.as_str()),
@@ -232,18 +235,18 @@ fn more_than_fifteen_interceptors_are_too_many() {
 #[test]
 fn daemon_set_interceptor_neither_counts_nor_acts_on_other_pods() {
     let fifteen = listing(15);
-    let of_daemon_set = Sources {
+    let of_daemon_set = Declarations {
         has_daemon_set: true,
-        ..sources(&fifteen)
+        ..Declarations::of_annotations(&fifteen)
     };
-    let order = order(&of_daemon_set, &AllowedNames::default());
+    let order = resolve(&of_daemon_set, &[], &AllowedNames::default());
     assert_eq!(
         (order.interceptors.len(), &order.excess),
         (MAX_INTERCEPTORS, &None)
     );
     assert_eq!(names(&order).last(), Some(&DAEMON_SET_INTERCEPTOR));
     check(
-        &sources(&annotations(&[(LIST_ANNOTATION, DAEMON_SET_INTERCEPTOR)])),
+        &Declarations::of_annotations(&annotations(&[(LIST_ANNOTATION, DAEMON_SET_INTERCEPTOR)])),
         &[],
         1,
     );

@@ -13,9 +13,7 @@ use drydock_client::evictionrequest::{
 };
 use drydock_connect::objects::{Api, is_placeholder};
 use drydock_drain::hooks::calls_or_runs_job;
-use drydock_machinery::interceptors::{
-    Declarations, declares_interceptors, is_misspelled_key, resolve, resolve_with_hooks,
-};
+use drydock_machinery::interceptors::{Declarations, declares_interceptors, is_misspelled_key, resolve};
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use kube::api::ListParams;
@@ -249,7 +247,7 @@ impl InterceptorOrderer {
                 declared.built_in.push(source.declaration());
             }
         }
-        let resolved = resolve_with_hooks(&declared, acting_hooks, allowed);
+        let resolved = resolve(&declared, acting_hooks, allowed);
         let order = InterceptorOrder {
             names: resolved.interceptors.into_iter().map(|one| one.name).collect(),
             warnings: resolved.warnings,
@@ -285,7 +283,7 @@ pub fn names_any(pod: &Pod) -> bool {
 pub fn declared_names(stores: &Stores, allowed: &AllowedNames, pod: &Pod) -> Vec<String> {
     let mut declared = declarations(pod);
     declared.keep_responders(|name| is_registered(stores, name));
-    let interceptors = resolve(&declared, allowed).interceptors;
+    let interceptors = resolve(&declared, &[], allowed).interceptors;
     interceptors.into_iter().map(|one| one.name).collect()
 }
 

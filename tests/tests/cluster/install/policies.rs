@@ -97,7 +97,7 @@ async fn the_policy_warns_about_the_annotations_that_the_parser_finds_faulty() -
     ))?;
     for form in forms {
         let pod = pod(&name, &form["annotations"]);
-        let parsed = resolve(&Declarations::of_pod(&pod), &AllowedNames::default());
+        let parsed = resolve(&Declarations::of_pod(&pod), &[], &AllowedNames::default());
         let warned = warnings(&host.post(&pods, &pod).await?)?;
         let is_correct = parsed.warnings.is_empty() && parsed.unreadable.is_empty();
         assert_eq!(warned.is_empty(), is_correct, "{form}: {warned}");
