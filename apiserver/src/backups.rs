@@ -328,9 +328,13 @@ mod tests {
         assert_eq!(manifests, 2);
         assert!(!folder.path().join(FOLDER).exists());
         let target = tempfile::tempdir().unwrap();
-        let restored =
-            drydock_storage::rocks::restore(copies.path(), &Options::for_tests(target.path()), &|_| {})
-                .unwrap();
+        let restored = drydock_storage::rocks::restore(
+            copies.path(),
+            &Options::for_tests(target.path()),
+            &|_, value| Ok(value),
+            &|_| {},
+        )
+        .unwrap();
         assert_eq!(restored.source, store.uuid());
     }
 

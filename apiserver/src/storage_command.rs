@@ -201,7 +201,7 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
             let edit: rocks::Edit<'_> = &|key, value| Ok(annotator.annotate(key, &value)?.unwrap_or(value));
             let find = || find_backup(from, *backup);
             let Some(id) = replace_once else {
-                return print(&rocks::restore_with(&find()?, &options, edit, &progress)?);
+                return print(&rocks::restore(&find()?, &options, edit, &progress)?);
             };
             match rocks::replace_once(id, find, &options, edit, &progress)? {
                 Some(report) => print(&report),

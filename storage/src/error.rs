@@ -41,12 +41,16 @@ pub enum StoreError {
     /// Writes are refused, reads are served.
     #[error("the store is read-only: {reason}")]
     ReadOnly {
+        /// [`Limit::Disk`] if the store started on a full disk.
+        limit: Option<Limit>,
         /// Why, for people.
         reason: String,
     },
     /// The store may not grow: reads, deletes and writes that do not make a value longer are served.
     #[error("the store is full: {reason}")]
     Full {
+        /// What it has run out of.
+        limit: Limit,
         /// Why, for people.
         reason: String,
     },
@@ -103,21 +107,19 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The limit that the store has reached, if that is why it rejects a write. A store that started on a full disk is
-    /// [`StoreError::ReadOnly`], and has reached [`Limit::Disk`].
+    /// The limit that the store has reached, if that is why it rejects a write.
     #[must_use]
-    pub fn limit(&self) -> Option<Limit> {
-        let (Self::Full { reason } | Self::ReadOnly { reason }) = self else {
-            return None;
-        };
-        let mut all = [Limit::Disk, Limit::Objects, Limit::Bytes, Limit::Etcd].into_iter();
-        all.find(|limit| reason.starts_with(limit.subject()))
+    pub const fn limit(&self) -> Option<Limit> {
+        match self {
+            Self::Full { limit, .. } => Some(*limit),
+            Self::ReadOnly { limit, .. } => *limit,
+            _ => None,
+        }
     }
 }
 
 /// What a full store has run out of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Limit {
     /// The free space on its disk.
     Disk,
@@ -141,26 +143,11 @@ impl Limit {
         }
     }
 
-    /// The first words of an error's reason. They identify the limit, because the variants of [`StoreError`] are released
-    /// and cannot gain a field.
-    const fn subject(self) -> &'static str {
-        match self {
-            Self::Disk => "the disk is ",
-            Self::Objects => "the number of objects is ",
-            Self::Bytes => "the objects have ",
-            Self::Etcd => "etcd raised its NOSPACE alarm ",
-        }
-    }
-
-    /// The reason of an error at this limit. `rest` continues the sentence that [`Self::subject`] begins.
-    pub(crate) fn reason(self, rest: &str) -> String {
-        format!("{}{rest}", self.subject())
-    }
-
     /// The error of a write at this limit.
-    pub(crate) fn reached(self, rest: &str) -> StoreError {
+    pub(crate) fn reached(self, reason: impl Into<String>) -> StoreError {
         StoreError::Full {
-            reason: self.reason(rest),
+            limit: self,
+            reason: reason.into(),
         }
     }
 }

@@ -166,7 +166,7 @@ impl Model {
             .current(&transaction.key)
             .map(|entry| entry.value.bytes.len());
         if self.is_full && transaction.needs_room(before, true) {
-            return Err(Limit::Disk.reached("set to full"));
+            return Err(Limit::Disk.reached("the disk is set to full"));
         }
         Ok(())
     }

@@ -26,11 +26,11 @@ fn retry_seconds(wait: std::time::Duration) -> u32 {
 }
 
 /// Adds a Status cause that tells the client that the storage is full. The cause's `field` names the limit that was reached.
-fn with_full_store(response: ApiError, limit: Option<Limit>, reason: &str) -> ApiError {
+fn with_full_store(response: ApiError, limit: Limit, reason: &str) -> ApiError {
     response.causes([StatusCause {
         reason: STORE_FULL.into(),
         message: reason.to_owned(),
-        field: limit.map(Limit::as_str).unwrap_or_default().to_owned(),
+        field: limit.as_str().to_owned(),
     }])
 }
 
@@ -48,16 +48,16 @@ impl From<StoreError> for ApiError {
             StoreError::Unknown { .. } => {
                 Self::timeout("the outcome of the write is unknown: it may or may not have been stored")
             }
-            StoreError::ReadOnly { reason } => {
+            StoreError::ReadOnly { limit, reason } => {
                 let response = Self::service_unavailable(format!("the storage is read-only: {reason}"), 30);
-                match error.limit() {
+                match *limit {
                     None => response,
-                    limit => with_full_store(response, limit, reason),
+                    Some(limit) => with_full_store(response, limit, reason),
                 }
             }
-            StoreError::Full { reason } => {
+            StoreError::Full { limit, reason } => {
                 let response = Self::service_unavailable(format!("the storage is full: {reason}"), 30);
-                with_full_store(response, error.limit(), reason)
+                with_full_store(response, *limit, reason)
             }
             StoreError::TooLarge { limit, .. } => {
                 Self::too_large(format!("Request entity too large: limit is {limit}"))
@@ -137,12 +137,10 @@ mod tests {
 
     #[test]
     fn a_read_only_store_is_full_only_if_its_disk_is() {
-        for (reason, expected) in [
-            ("the disk is full", &["StoreFull disk"][..]),
-            ("a sync failed", &[]),
-        ] {
+        for (limit, expected) in [(Some(Limit::Disk), &["StoreFull disk"][..]), (None, &[])] {
             let error = ApiError::from(StoreError::ReadOnly {
-                reason: reason.to_owned(),
+                limit,
+                reason: "any words".to_owned(),
             });
             let causes = error.status().details.clone().unwrap_or_default().causes;
             let found: Vec<_> = causes
@@ -184,9 +182,15 @@ mod tests {
             0,
         );
         let reason = || "the disk is full".to_owned();
-        let read_only = StoreError::ReadOnly { reason: reason() };
+        let read_only = StoreError::ReadOnly {
+            limit: Some(Limit::Disk),
+            reason: reason(),
+        };
         check(read_only, 503, "ServiceUnavailable", "the disk is full", 30);
-        let full = StoreError::Full { reason: reason() };
+        let full = StoreError::Full {
+            limit: Limit::Disk,
+            reason: reason(),
+        };
         check(
             full,
             503,

@@ -12,8 +12,7 @@ use crate::{Limit, StoreError};
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 
 /// What a full etcd needs, for people.
-const NO_SPACE: &str =
-    "and accepts deletes only: compact and defragment it, raise its quota, then disarm the alarm";
+const NO_SPACE: &str = "etcd raised its NOSPACE alarm and accepts deletes only: compact and defragment it, raise its quota, then disarm the alarm";
 
 /// Why an etcd with the CORRUPT alarm accepts no write, for people.
 const CORRUPT: &str =
@@ -108,6 +107,7 @@ impl Failure {
         match self {
             Self::NoSpace => Limit::Etcd.reached(NO_SPACE),
             Self::Corrupt => StoreError::ReadOnly {
+                limit: None,
                 reason: CORRUPT.to_owned(),
             },
             Self::TooLarge => StoreError::TooLarge {

@@ -83,10 +83,10 @@ impl From<Cramped> for StoreError {
             " and its reserve is used up: deletes and changes that do not grow an object are accepted"
         };
         match cramped {
-            Cramped::Disk => Limit::Disk.reached(&format!("nearly full{accepted}")),
-            Cramped::Objects { found, limit, .. } => {
-                Limit::Bytes.reached(&format!("{found} bytes, the limit is {limit}{accepted}"))
-            }
+            Cramped::Disk => Limit::Disk.reached(format!("the disk is nearly full{accepted}")),
+            Cramped::Objects { found, limit, .. } => Limit::Bytes.reached(format!(
+                "the objects have {found} bytes, the limit is {limit}{accepted}"
+            )),
         }
     }
 }
@@ -179,8 +179,11 @@ impl Capacity {
 }
 
 fn too_many(objects: u64, limit: u64) -> Option<StoreError> {
-    (limit != 0 && objects >= max_objects(limit))
-        .then(|| Limit::Objects.reached(&format!("{objects}, the maximum for the limit of {limit} bytes")))
+    (limit != 0 && objects >= max_objects(limit)).then(|| {
+        Limit::Objects.reached(format!(
+            "the number of objects is {objects}, the maximum for the limit of {limit} bytes"
+        ))
+    })
 }
 
 fn cramped(room: Room, object_bytes: u64, limit: u64) -> Option<Cramped> {

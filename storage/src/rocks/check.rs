@@ -255,6 +255,7 @@ impl Check<'_> {
         if self.parts.capacity.is_short() {
             // The checkpoint keeps files that compaction removes.
             return Err(StoreError::Full {
+                limit: crate::Limit::Disk,
                 reason: "the disk is nearly full, so values are checked later".to_owned(),
             });
         }

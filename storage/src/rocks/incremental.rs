@@ -24,7 +24,7 @@ use super::handle::RocksStore;
 use super::progress::{MaintenanceError, at};
 use super::recover;
 use super::source::Source;
-use crate::{Revision, StoreError};
+use crate::{Limit, Revision};
 
 const ENGINE: &str = "engine";
 /// A file in the directory of a restored store: the identity of the store that was backed up.
@@ -149,8 +149,8 @@ impl RocksStore {
         let _running = self.parts.exclusive.backup();
         if self.parts.capacity.is_nearly_full() {
             // No files of dropped history are removed while files are copied.
-            let reason = "the disk is nearly full, so no incremental backup is taken".to_owned();
-            return Err(StoreError::Full { reason }.into());
+            let reason = "the disk is nearly full, so no incremental backup is taken";
+            return Err(Limit::Disk.reached(reason).into());
         }
         make_folder(folder).map_err(at(folder))?;
         self.newest_incremental_backup(folder)?;

@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use super::column_families::Engine;
 use crate::sync::lock;
-use crate::{Health, StoreError};
+use crate::{Health, Limit, StoreError};
 
 const SOUND: u8 = 0;
 const READ_ONLY: u8 = 1;
@@ -88,7 +88,7 @@ impl Lifecycle {
         self.worsen(POISONED, reason);
     }
 
-    /// Refuses writes until [`Lifecycle::allow_writes`].
+    /// Refuses writes, because the disk is full, until [`Lifecycle::allow_writes`].
     pub(crate) fn forbid_writes(&self, reason: &str) {
         tracing::warn!(reason, "the store is read-only");
         self.worsen(READ_ONLY, reason);
@@ -130,7 +130,8 @@ impl Lifecycle {
         match self.condition() {
             SOUND => Ok(()),
             CLOSED => Err(closed()),
-            _ => Err(StoreError::ReadOnly {
+            condition => Err(StoreError::ReadOnly {
+                limit: (condition == READ_ONLY).then_some(Limit::Disk),
                 reason: self.reason(),
             }),
         }
@@ -167,6 +168,7 @@ mod tests {
         lifecycle.check_writable().unwrap();
         lifecycle.forbid_writes("disk full");
         assert_eq!(lifecycle.health(), Health::ReadOnly("disk full".to_owned()));
+        assert_eq!(lifecycle.refusal().limit(), Some(Limit::Disk));
         lifecycle.allow_writes();
         assert_eq!(lifecycle.health(), Health::Ready);
         lifecycle.poison("sync failed");
@@ -176,7 +178,7 @@ mod tests {
         assert_eq!(lifecycle.health(), Health::Failed("sync failed".to_owned()));
         assert!(matches!(
             lifecycle.check_writable(),
-            Err(StoreError::ReadOnly { .. })
+            Err(StoreError::ReadOnly { limit: None, .. })
         ));
         lifecycle.check_readable().unwrap();
         lifecycle.close();

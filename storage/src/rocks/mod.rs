@@ -65,7 +65,7 @@ pub use incremental::{IncrementalReport, ListedBackup, list_backups};
 pub use open::{Opened, has_store};
 pub use progress::{MaintenanceError, Progress};
 pub use replace::replace_once;
-pub use transfer::{Edit, ImportReport, import, restore, restore_with};
+pub use transfer::{Edit, ImportReport, import, restore};
 pub use verify::{VerifyReport, verify};
 pub use watch::RocksEvents;
 

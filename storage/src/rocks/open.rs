@@ -29,7 +29,7 @@ use super::volume::Volume;
 use crate::clock::Stopwatch;
 use crate::options::{Durability, FreeSpace, Options};
 use crate::record::Records;
-use crate::{Event, Limit, Revision};
+use crate::{Event, Revision};
 
 /// The result of a start.
 #[derive(Debug, Clone, Serialize)]
@@ -125,10 +125,10 @@ impl RocksStore {
         };
         let store = start(options, records, loaded, lock, (mark_file, mark), space)?;
         if !probed.has_room {
-            store.parts.lifecycle.forbid_writes(&Limit::Disk.reason(&format!(
-                "full: free some space, or remove {}",
+            store.parts.lifecycle.forbid_writes(&format!(
+                "the disk is full: free some space, or remove {}",
                 ballast_path(&folder).display()
-            )));
+            ));
         }
         Ok((store, opened))
     }

@@ -27,7 +27,7 @@ const APPLIED: &str = "restored-";
 /// in `DIR.before-ID`. Returns `None`, without calling `find`, if `id` was applied before. The id is part of file names.
 ///
 /// # Errors
-/// Those of `find` and of [`restore_with`](super::restore_with); a store that is in use. The old store is unchanged.
+/// Those of `find` and of [`restore`](super::restore); a store that is in use. The old store is unchanged.
 pub fn replace_once<E: From<MaintenanceError>>(
     id: &str,
     find: impl FnOnce() -> Result<PathBuf, E>,

@@ -194,28 +194,16 @@ impl Importer {
     }
 }
 
-/// Creates a store from a backup, full or incremental, in the empty or missing folder of `options`. Values that are damaged
-/// in the backup are left out and named in the report. Of a folder of incremental backups the newest is restored, of
-/// a manifest its own.
-///
-/// # Errors
-/// A damaged backup, a folder that is not empty, the disk.
-pub fn restore(
-    backup: &Path,
-    options: &Options,
-    progress: &dyn Fn(Progress),
-) -> Result<ImportReport, MaintenanceError> {
-    restore_with(backup, options, &|_, value| Ok(value), progress)
-}
-
 /// Changes an object on its way into a restored store. It sees plaintext; an error fails the restore.
 pub type Edit<'a> = &'a dyn Fn(&Key, Value) -> Result<Value, Box<dyn std::error::Error>>;
 
-/// As [`restore`], with every object passed through `edit` before the new store can be opened.
+/// Creates a store from a backup, full or incremental, in the empty or missing folder of `options`. Values that are damaged
+/// in the backup are left out and named in the report. Of a folder of incremental backups the newest is restored, of
+/// a manifest its own. Every object passes through `edit` before the new store can be opened.
 ///
 /// # Errors
-/// Those of [`restore`] and of `edit`.
-pub fn restore_with(
+/// A damaged backup, a folder that is not empty, the disk, or an error of `edit`.
+pub fn restore(
     backup: &Path,
     options: &Options,
     edit: Edit<'_>,
@@ -224,7 +212,7 @@ pub fn restore_with(
     restore_above(Revision::INITIAL, backup, options, edit, progress)
 }
 
-/// As [`restore_with`], for clients that may have seen the revision `seen` of another store.
+/// As [`restore`], for clients that may have seen the revision `seen` of another store.
 pub(super) fn restore_above(
     seen: Revision,
     backup: &Path,

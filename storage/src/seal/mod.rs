@@ -24,9 +24,6 @@ pub use metrics::SealMetrics;
 pub use sealer::{Provider, Rule, Sealer, StaticKey, StaticKeys, key_services};
 pub(crate) use staleness::StoredSeal;
 
-/// What sealed values of every provider begin with.
-pub const SEALED_PREFIX: &str = "k8s:enc:";
-
 /// A payload could not be sealed or opened. This says nothing about the bytes on disk, whose checksum is compared before:
 /// the key may come back with another configuration or when its service answers.
 #[derive(Debug, Clone, Error)]

@@ -211,6 +211,6 @@ async fn opening_restoring_and_importing_wait_for_a_stalled_engine() {
         assert_eq!(imported.objects, 1);
         inject("engine-write", stalled);
         let folder = root.path().join(format!("restored {stalled}"));
-        rocks::restore(&backup, &at(&folder), &|_| {}).unwrap();
+        rocks::restore(&backup, &at(&folder), &|_, value| Ok(value), &|_| {}).unwrap();
     }
 }

@@ -147,6 +147,11 @@ async fn an_incremental_backup_that_fails_verification_is_not_listed_and_displac
     let second = store.backup_incrementally(&folder, 2).unwrap();
     for (backup, objects) in [(first, 1), (second, 2)] {
         let target = options(&root.path().join(format!("restored-{objects}")));
-        assert_eq!(restore(&backup.path, &target, &|_| {}).unwrap().objects, objects);
+        assert_eq!(
+            restore(&backup.path, &target, &|_, value| Ok(value), &|_| {})
+                .unwrap()
+                .objects,
+            objects
+        );
     }
 }

@@ -152,7 +152,13 @@ async fn nothing_is_in_clear_on_disk_under_any_provider() {
         }
         store.close(GRACE).await.unwrap();
         let restored = root.path().join("restored");
-        rocks::restore(&root.path().join("copies"), &options(&restored, &seal), &|_| {}).unwrap();
+        rocks::restore(
+            &root.path().join("copies"),
+            &options(&restored, &seal),
+            &|_, value| Ok(value),
+            &|_| {},
+        )
+        .unwrap();
         let imported = root.path().join("imported");
         rocks::import(
             &root.path().join("all.export"),
@@ -204,6 +210,7 @@ async fn without_the_key_a_store_is_verified_and_backed_up_but_not_exported_or_m
             rocks::restore(
                 &root.path().join("copies"),
                 &options(&root.path().join(format!("restored-{why}")), seal),
+                &|_, value| Ok(value),
                 &|_| {},
             ),
             rocks::import(
@@ -318,7 +325,13 @@ async fn a_wrong_key_without_integrity_is_no_damage_and_the_right_one_helps_at_o
     assert_eq!(recovered.fault, None);
     let restored = root.path().join("restored");
     let from = std::fs::read_dir(root.path().join("backups")).unwrap().next();
-    let refused = rocks::restore(&from.unwrap().unwrap().path(), &options(&restored), &|_| {}).unwrap_err();
+    let refused = rocks::restore(
+        &from.unwrap().unwrap().path(),
+        &options(&restored),
+        &|_, value| Ok(value),
+        &|_| {},
+    )
+    .unwrap_err();
     assert!(
         refused.to_string().contains("the key is another one"),
         "{refused}"

@@ -37,7 +37,7 @@ pub(crate) fn values(state: &State) -> BTreeMap<Key, Value> {
 async fn restored_values(backup: &Path) -> (Revision, BTreeMap<Key, Value>) {
     let root = TempDir::new().unwrap();
     let options = Options::for_tests(root.path().join("store"));
-    let report = restore(backup, &options, &|_| {}).unwrap();
+    let report = restore(backup, &options, &|_, value| Ok(value), &|_| {}).unwrap();
     let (store, opened) = RocksStore::open(options).unwrap();
     assert_eq!(opened.revision, report.revision);
     (

@@ -293,7 +293,15 @@ async fn work(plan: ChildPlan) {
         Job::Write | Job::BackUp | Job::CopyOut => write(&plan).await,
         Job::Reopen => reopen(&plan).await,
         Job::FillManifest => fill_manifest(&plan).await,
-        Job::Restore(backup) => drop(restore(backup, &options(&plan.folder, false), &|_| {}).unwrap()),
+        Job::Restore(backup) => drop(
+            restore(
+                backup,
+                &options(&plan.folder, false),
+                &|_, value| Ok(value),
+                &|_| {},
+            )
+            .unwrap(),
+        ),
         Job::Import(export) => drop(import(export, &options(&plan.folder, false), &|_| {}).unwrap()),
         Job::Recover => drop(recover(&options(&plan.folder, false), true, &|_| {}).unwrap()),
     }

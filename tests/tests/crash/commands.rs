@@ -152,7 +152,8 @@ async fn a_killed_restore_leaves_no_store_or_a_complete_one() {
     ] {
         let source = Source::new(bytes).await;
         let job = Job::Restore(source.backup.clone());
-        let repeat = |options: &Options| restore(&source.backup, options, &|_| {}).map(drop);
+        let repeat =
+            |options: &Options| restore(&source.backup, options, &|_, value| Ok(value), &|_| {}).map(drop);
         source.kill_and_repeat(job, points, repeat).await;
     }
 }

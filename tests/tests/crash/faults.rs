@@ -345,13 +345,13 @@ async fn an_interrupted_restore_is_not_a_store() {
     let backup = store.backup(&root.path().join("backups"), 0, &quiet).unwrap();
     let target = Options::for_tests(root.path().join("new"));
     injected.begin("1*panic(injected)");
-    dies(|| drop(restore(&backup.path, &target, &quiet)));
+    dies(|| drop(restore(&backup.path, &target, &|_, value| Ok(value), &quiet)));
     let Err(refused) = RocksStore::open(target.clone()) else {
         panic!("an incomplete restore opened as a store");
     };
     assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
     std::fs::remove_dir_all(&target.path).unwrap();
-    restore(&backup.path, &target, &quiet).unwrap();
+    restore(&backup.path, &target, &|_, value| Ok(value), &quiet).unwrap();
     assert_eq!(
         state_at(&RocksStore::open(target).unwrap().0, At::Latest)
             .await

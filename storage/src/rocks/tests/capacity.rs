@@ -66,7 +66,7 @@ async fn at_the_object_limit_values_may_shrink_and_be_deleted() {
     close(store).await;
     let store = open();
     let create = || store.transact(Transaction::create(key("three"), value("x")));
-    let Err(StoreError::Full { reason }) = create().await else {
+    let Err(StoreError::Full { reason, .. }) = create().await else {
         panic!("a create above the limit");
     };
     assert!(
@@ -92,7 +92,7 @@ async fn at_the_object_limit_values_may_shrink_and_be_deleted() {
     };
     let used = store.transact(report(4, 16)).await.unwrap();
     assert!(matches!(used, Outcome::Committed { .. }), "{used:?}");
-    let Err(StoreError::Full { reason }) = store.transact(report(5, 17)).await else {
+    let Err(StoreError::Full { reason, .. }) = store.transact(report(5, 17)).await else {
         panic!("a report above the reserve");
     };
     assert!(reason.contains("its reserve is used up"), "{reason}");

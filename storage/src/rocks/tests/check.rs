@@ -109,9 +109,9 @@ async fn a_damaged_block_is_reported_by_key_and_needs_a_backup_of_another_volume
         );
         // A backup of links shares the damaged file.
         let target = options(&root.path().join("restored"), &clock);
-        let refused = restore(&linked.path, &target, &|_| {}).unwrap_err();
+        let refused = restore(&linked.path, &target, &|_, value| Ok(value), &|_| {}).unwrap_err();
         assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
-        let restored = restore(&copies, &target, &|_| {}).unwrap();
+        let restored = restore(&copies, &target, &|_, value| Ok(value), &|_| {}).unwrap();
         assert_eq!((restored.objects, restored.skipped.len()), (60, 0));
     }
 }

@@ -197,7 +197,7 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
     }
     for (name, from) in [("restored", &report.path), ("copied", &copies)] {
         let target = options(&root.path().join(name), &clock);
-        let restored = restore(from, &target, &|_| {}).unwrap();
+        let restored = restore(from, &target, &|_, value| Ok(value), &|_| {}).unwrap();
         assert_eq!((&restored.skipped[..], restored.objects), (&named[..], 1));
         let new = at(&target.path);
         assert!(new.get(&key("two")).await.unwrap().entry.is_some());

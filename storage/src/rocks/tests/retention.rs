@@ -173,7 +173,13 @@ async fn the_window_metric_is_not_short_in_a_new_restarted_or_restored_store() {
 
     let (backups, restored) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     store.backup_incrementally(backups.path(), 1).unwrap();
-    restore(backups.path(), &options(restored.path(), &clock), &|_| ()).unwrap();
+    restore(
+        backups.path(),
+        &options(restored.path(), &clock),
+        &|_, value| Ok(value),
+        &|_| (),
+    )
+    .unwrap();
     let store = open(&restored, &clock);
     assert_eq!(window(&store), 300, "after a restore");
     put(&store, "one", "y").await;

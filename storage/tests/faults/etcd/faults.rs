@@ -75,7 +75,7 @@ async fn a_full_etcd_serves_reads_and_deletes() {
             other => break other,
         }
     };
-    let Err(StoreError::Full { reason }) = &refused else {
+    let Err(StoreError::Full { reason, .. }) = &refused else {
         panic!("{refused:?}");
     };
     assert!(reason.contains("NOSPACE"), "{reason}");

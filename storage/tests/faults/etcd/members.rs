@@ -144,7 +144,7 @@ async fn a_corrupt_etcd_rejects_every_write_with_the_cause() {
             store.transact(write).await.unwrap_err(),
         ] {
             assert!(
-                matches!(&error, StoreError::ReadOnly { reason } if reason.contains("CORRUPT")),
+                matches!(&error, StoreError::ReadOnly { reason, .. } if reason.contains("CORRUPT")),
                 "{error:?}"
             );
         }

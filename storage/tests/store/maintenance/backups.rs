@@ -24,7 +24,7 @@ async fn a_restored_backup_holds_everything_at_higher_revisions() {
     );
 
     let target = root.path().join("restored");
-    let restored = restore(&report.path, &options(&target), &quiet).unwrap();
+    let restored = restore(&report.path, &options(&target), &|_, value| Ok(value), &quiet).unwrap();
     assert_eq!((restored.objects, restored.source), (2, store.uuid()));
     let new = open(&target);
     assert_ne!(new.uuid(), store.uuid());
@@ -66,7 +66,7 @@ async fn restoring_an_older_backup_skips_more_revisions() {
         clock: Arc::new(move || 1_000_000 + month_ms),
         ..options(&target)
     };
-    let restored = restore(&report.path, &later, &quiet).unwrap();
+    let restored = restore(&report.path, &later, &|_, value| Ok(value), &quiet).unwrap();
     assert!(
         restored.revision > 6 + month_ms / 1000 * 20_000,
         "{}",
@@ -84,7 +84,13 @@ async fn a_damaged_backup_is_refused() {
     let middle = bytes.len() / 2;
     *bytes.get_mut(middle).unwrap() ^= 1;
     std::fs::write(&table, bytes).unwrap();
-    let refused = restore(&report.path, &options(&root.path().join("new")), &quiet).unwrap_err();
+    let refused = restore(
+        &report.path,
+        &options(&root.path().join("new")),
+        &|_, value| Ok(value),
+        &quiet,
+    )
+    .unwrap_err();
     assert!(refused.to_string().contains("has changed"), "{refused}");
     std::fs::remove_file(&table).unwrap();
     let refused = verify_backup(&report.path, &seal(), &quiet).unwrap_err();
@@ -97,7 +103,13 @@ async fn a_restore_into_a_store_is_refused() {
     let store = filled(&root.path().join("store")).await;
     let report = store.backup(&root.path().join("backups"), 0, &quiet).unwrap();
     store.close(GRACE).await.unwrap();
-    let refused = restore(&report.path, &options(&root.path().join("store")), &quiet).unwrap_err();
+    let refused = restore(
+        &report.path,
+        &options(&root.path().join("store")),
+        &|_, value| Ok(value),
+        &quiet,
+    )
+    .unwrap_err();
     assert!(
         matches!(refused, MaintenanceError::Open(OpenError::NotEmpty { .. })),
         "{refused}"

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use drydock_storage::conformance::sealing::Changing;
 use drydock_storage::export::ExportError;
-use drydock_storage::rocks::{
-    ImportReport, MaintenanceError, OpenError, Progress, RocksStore, import, restore,
-};
+use drydock_storage::rocks::{self, ImportReport, MaintenanceError, OpenError, Progress, RocksStore, import};
 use drydock_storage::{KeyRange, Options, Store, StoreError};
 use tempfile::TempDir;
 
@@ -15,6 +13,14 @@ use super::fixture::{GRACE, JUMP, content, expected, filled, key, open, options,
 
 /// Restore or import.
 type Fill = fn(&Path, &Options, &dyn Fn(Progress)) -> Result<ImportReport, MaintenanceError>;
+
+fn restore(
+    from: &Path,
+    options: &Options,
+    progress: &dyn Fn(Progress),
+) -> Result<ImportReport, MaintenanceError> {
+    rocks::restore(from, options, &|_, value| Ok(value), progress)
+}
 
 /// While a restore waits for the lock, another one may fill the folder.
 #[tokio::test(flavor = "multi_thread")]

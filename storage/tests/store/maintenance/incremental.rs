@@ -40,7 +40,7 @@ async fn incremental_backups_share_files_and_each_of_them_is_restored() {
     let shown = put(&store, "one", "later").await;
     for (path, objects) in [(&first.path, 2), (&second.path, 3), (&folder, 3)] {
         let target = root.path().join(format!("restored-{}", uuid::Uuid::new_v4()));
-        let restored = restore(path, &options(&target), &quiet).unwrap();
+        let restored = restore(path, &options(&target), &|_, value| Ok(value), &quiet).unwrap();
         assert_eq!((restored.objects, restored.source), (objects, store.uuid()));
         assert!(!target.join("restoring").exists());
         let new = open(&target);
@@ -73,7 +73,13 @@ async fn an_incremental_backup_that_is_ahead_of_its_manifest_is_restored() {
     let behind = whole.replace("\"revision\": 6", "\"revision\": 5");
     assert_ne!(whole, behind);
     std::fs::write(&path, behind).unwrap();
-    let restored = restore(&folder, &options(&root.path().join("restored")), &quiet).unwrap();
+    let restored = restore(
+        &folder,
+        &options(&root.path().join("restored")),
+        &|_, value| Ok(value),
+        &quiet,
+    )
+    .unwrap();
     assert_eq!((restored.objects, restored.source_revision), (2, 6));
     assert!(restored.revision > 6 + JUMP);
 }
@@ -119,7 +125,7 @@ async fn a_damaged_incremental_backup_is_reported_and_not_restored() {
     *bytes.get_mut(whole.len() / 2).unwrap() ^= 1;
     std::fs::write(&table, &bytes).unwrap();
     let target = root.path().join("restored");
-    let refused = restore(&folder, &options(&target), &quiet).unwrap_err();
+    let refused = restore(&folder, &options(&target), &|_, value| Ok(value), &quiet).unwrap_err();
     assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
     assert!(!target.join("format").exists());
     // The next backup finds the changed file.
@@ -152,7 +158,13 @@ async fn a_backup_without_a_manifest_does_not_count_as_kept() {
     let unfinished = store.backup_incrementally(&folder, 2).unwrap();
     std::fs::remove_file(unfinished.path).unwrap();
     assert_eq!(store.backup_incrementally(&folder, 2).unwrap().kept, 2);
-    restore(&first.path, &options(&root.path().join("restored")), &quiet).unwrap();
+    restore(
+        &first.path,
+        &options(&root.path().join("restored")),
+        &|_, value| Ok(value),
+        &quiet,
+    )
+    .unwrap();
     assert_eq!(store.backup_incrementally(&folder, 2).unwrap().kept, 2);
     assert!(!first.path.exists());
 }
