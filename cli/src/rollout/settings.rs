@@ -22,7 +22,7 @@ pub(crate) struct Setting {
 
 /// Describes the spec's trigger, circuit breaker, gates and load balancer exclusion.
 ///
-/// Omits the guard gates. Drydock adds those automatically, to keep older releases from running the rollout.
+/// Omits the guard gates. Drydock 0.11 and earlier added those, not the user.
 pub(crate) fn settings(spec: &NodeRolloutSpec) -> Vec<Setting> {
     let excluded = spec.load_balancers.iter().filter(|one| one.exclude);
     let gates = spec.gates.iter().filter(|one| !one.is_guard());

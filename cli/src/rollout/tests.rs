@@ -2,7 +2,6 @@ use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{BlockedReason, NodeRollout, TRIGGER_GUARD};
 use drydock_drain::rollout::{OwnNodes, PostponedNodes};
-use drydock_machinery::rollout::set_guards;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
@@ -383,16 +382,16 @@ fn pool_node(name: &str, spec: &Value) -> Node {
 fn triggered(changes: &Value) -> NodeRollout {
     let config_map =
         json!({"apiVersion": "v1", "resource": "configmaps", "namespace": "ops", "name": "freeze"});
-    let mut rollout = rollout(&json!({"spec": {
+    let rollout = rollout(&json!({"spec": {
         "continuous": true, "action": {"reboot": null, "external": {"until": "Recovered"}},
         "trigger": {"expression": trigger::expression("taint=notice").unwrap(), "forSeconds": 300},
         "breaker": {"maxTriggered": "20%", "maxStarts": 3}, "loadBalancers": {"exclude": true},
         "gates": [
             {"name": "freeze", "objects": config_map, "expression": "!has(object.data)"},
             {"name": "alerts", "prometheus": {"source": "main", "query": "ALERTS"}},
+            {"name": TRIGGER_GUARD, "when": "Before", "expression": "false"},
         ],
     }}));
-    set_guards(&mut rollout.spec);
     typed(merged(&json!(rollout), changes).unwrap()).unwrap()
 }
 

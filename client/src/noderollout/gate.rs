@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
-/// The name of the gate that the server adds to a rollout with a trigger. Its expression is `false`, so a release that does not
-/// know triggers starts no node. It is ignored as long as the rollout has its trigger.
+/// The name of the gate that Drydock 0.11 and earlier added to a rollout with a trigger, and that stored rollouts still have. Its
+/// expression is `false`. It is ignored as long as the rollout has its trigger.
 pub const TRIGGER_GUARD: &str = "trigger-requires-v0.2";
 /// Like [`TRIGGER_GUARD`], for a rollout with an `After` gate on objects or on Prometheus.
 pub const GATES_GUARD: &str = "gates-require-v0.2";
@@ -45,7 +45,7 @@ impl Gate {
         self.objects.is_none() && self.prometheus.is_none()
     }
 
-    /// Whether it is [`TRIGGER_GUARD`] or [`GATES_GUARD`], which only stop older releases.
+    /// Whether it is [`TRIGGER_GUARD`] or [`GATES_GUARD`].
     #[must_use]
     pub fn is_guard(&self) -> bool {
         self.name == TRIGGER_GUARD || self.name == GATES_GUARD

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use drydock_client::noderollout::NodeRolloutSpec;
-use drydock_client::noderollout::{Gate, GateTime, MAX_GATES};
+use drydock_client::noderollout::{GATES_GUARD, Gate, GateTime, MAX_GATES, NodeRolloutSpec, TRIGGER_GUARD};
 use serde_json::Value;
 
 use super::condition::{self, NODE};
-use super::{gate_sources, guards};
+use super::gate_sources;
 use crate::expression::{EvaluateError, Expression};
 use crate::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use crate::names::label_key_errors;
@@ -40,6 +39,13 @@ impl fmt::Display for ClosedGate {
     }
 }
 
+/// Whether the gate is a [guard](Gate::is_guard) to ignore. Its expression is `false`, so it would block a stored rollout for ever.
+///
+/// The guard of a trigger counts once the trigger is lost, since the rollout would then take the whole pool.
+fn is_open_guard(spec: &NodeRolloutSpec, gate: &Gate) -> bool {
+    gate.name == GATES_GUARD || (gate.name == TRIGGER_GUARD && spec.trigger.is_some())
+}
+
 impl Gates {
     /// Compiles the gates. Blocks for milliseconds: cache the result.
     ///
@@ -49,12 +55,12 @@ impl Gates {
         Self::compile_except(gates, |_| false)
     }
 
-    /// Compiles the gates of a rollout as [`Self::compile`] does, without the guards that only stop older releases.
+    /// Compiles the gates of a rollout as [`Self::compile`] does, without its open guards.
     ///
     /// # Errors
     /// All errors, with paths below `spec.gates`.
     pub fn of(spec: &NodeRolloutSpec) -> Result<Self, ErrorList> {
-        Self::compile_except(&spec.gates, |gate| guards::is_open_guard(spec, gate))
+        Self::compile_except(&spec.gates, |gate| is_open_guard(spec, gate))
     }
 
     fn compile_except(gates: &[Gate], is_ignored: impl Fn(&Gate) -> bool) -> Result<Self, ErrorList> {

@@ -3,7 +3,6 @@
 mod condition;
 mod gate_sources;
 mod gates;
-mod guards;
 mod limit;
 mod template;
 mod trigger;
@@ -11,7 +10,6 @@ mod warnings;
 mod windows;
 
 pub use gates::{ClosedGate, Gates};
-pub use guards::set_guards;
 pub use limit::{MaxUnavailableError, max_unavailable};
 pub use template::maintenance_spec;
 pub use template::{child_spec, immutable_options, mutable_options, selector_of};

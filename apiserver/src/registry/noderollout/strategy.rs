@@ -3,10 +3,10 @@
 use drydock_client::nodemaintenance::DaemonSetPods;
 use drydock_client::noderollout::NodeRolloutSpec;
 use drydock_machinery::field_error::ErrorList;
-use drydock_machinery::rollout::{expression_warnings, set_guards};
+use drydock_machinery::rollout::expression_warnings;
 use drydock_proto::kinds::noderollout::KIND;
 use drydock_proto::kinds::noderollout::v1alpha3::default_action;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{status, validation};
 use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
@@ -32,7 +32,7 @@ impl Strategy for NodeRolloutStrategy {
     }
 
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
-        complete_spec(object);
+        default_empty_action(object);
         restored::annotate_if_from_velero(KIND.kind, object, context.now);
     }
 
@@ -67,7 +67,7 @@ impl Strategy for NodeRolloutStrategy {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
-        complete_spec(new);
+        default_empty_action(new);
         restored::annotate_if_updated_by_velero(KIND.kind, new, old, context.now);
     }
 
@@ -102,20 +102,11 @@ impl Strategy for NodeRolloutStrategy {
     }
 }
 
-fn complete_spec(object: &mut Value) {
-    // Give an empty action the same default as an absent one: the Rust client sends `{}` for an action that is not set.
+/// Gives an empty action the same default as an absent one: the Rust client sends `{}` for an action that is not set.
+fn default_empty_action(object: &mut Value) {
     if let Some(action) = object.pointer_mut("/spec/action")
         && action.as_object().is_some_and(Map::is_empty)
     {
         *action = default_action();
-    }
-    if let Ok(mut spec) = part::<NodeRolloutSpec>(object, "spec") {
-        let given = spec.gates.clone();
-        set_guards(&mut spec);
-        if let Some(fields) = object.get_mut("spec").and_then(Value::as_object_mut)
-            && spec.gates != given
-        {
-            fields.insert("gates".to_owned(), json!(spec.gates));
-        }
     }
 }

@@ -1,4 +1,4 @@
-use drydock_client::noderollout::{GateTime, NodeRolloutSpec, TRIGGER_GUARD};
+use drydock_client::noderollout::{GATES_GUARD, GateTime, NodeRolloutSpec, TRIGGER_GUARD};
 use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::rollout::Gates;
 use serde_json::{Value, json};
@@ -262,51 +262,35 @@ fn every_fault_of_a_gate_on_objects_or_prometheus_has_its_path() {
     }
 }
 
-/// A downgrade to release 0.1 drops `spec.trigger`, and the fields `objects` and `prometheus` of `spec.gates`. The rollout must
-/// then start no node.
-///
-/// A gate is a check that must pass before or after a node's maintenance. `may_start` models release 0.1, which starts nodes if
-/// the rollout has no `Before` gate, or if all gates compile and the `Before` gates pass.
 #[test]
-fn no_node_starts_once_the_new_fields_are_ignored_or_dropped() {
-    let may_start = |spec: &Value, compile: fn(&NodeRolloutSpec) -> Result<Gates, ErrorList>| {
-        let spec: NodeRolloutSpec = serde_json::from_value(spec.clone()).unwrap();
-        spec.gates.iter().all(|gate| gate.when != GateTime::Before)
-            || compile(&spec).is_ok_and(|gates| gates.check(&GateTime::Before, &json!({})).is_ok())
+fn no_gate_is_added() {
+    let late = json!([{"name": "a", "when": "After", "prometheus": {"source": "main", "query": "ALERTS"}}]);
+    let created = rollout(&triggered(&json!({"gates": late})));
+    assert_eq!(created["spec"]["gates"].as_array().unwrap().len(), 1, "{created}");
+}
+
+/// Drydock 0.11 stored these gates, even beyond the limit of 16.
+#[test]
+fn stored_guards_block_only_a_rollout_that_has_lost_its_trigger() {
+    let may_start = |object: &Value| {
+        let spec: NodeRolloutSpec = serde_json::from_value(object["spec"].clone()).unwrap();
+        Gates::of(&spec)
+            .unwrap()
+            .check(&GateTime::Before, &json!({}))
+            .is_ok()
     };
-    let mut specs = vec![
-        triggered(&json!({})),
-        triggered(&json!({"gates": [{"name": TRIGGER_GUARD, "when": "After", "expression": "true"}]})),
-    ];
-    for when in ["Before", "After"] {
-        specs.extend([
-            json!({"gates": [{"name": "a", "when": when, "prometheus": {"source": "main", "query": "ALERTS"}}]}),
-            json!({"gates": [{"name": "a", "when": when, "expression": "true || object.ok",
-                "objects": {"apiVersion": "v1", "resource": "configmaps"}}]}),
-        ]);
-    }
-    for spec in specs {
-        let mut stored = rollout(&spec);
-        assert!(may_start(&stored["spec"], Gates::of), "{spec}");
-        stored["spec"].as_object_mut().unwrap().remove("trigger");
-        for gate in stored["spec"]["gates"].as_array_mut().unwrap() {
-            let fields = gate.as_object_mut().unwrap();
-            fields.retain(|name, _| name != "objects" && name != "prometheus");
-        }
-        assert!(
-            !may_start(&stored["spec"], |spec| Gates::compile(&spec.gates)),
-            "{spec}"
-        );
-        // After an upgrade back to this release, the rollout can be paused, and still starts no node.
-        let mut paused = stored.clone();
-        paused["spec"]["paused"] = json!(true);
-        NodeRolloutStrategy.prepare_for_update(&mut paused, &stored, &context());
-        assert_eq!(
-            paths(&NodeRolloutStrategy.validate_update(&paused, &stored, &context())),
-            ""
-        );
-        assert!(!may_start(&paused["spec"], Gates::of), "{spec}");
-    }
+    let guards = [TRIGGER_GUARD, GATES_GUARD]
+        .map(|name| json!({"name": name, "when": "Before", "expression": "false"}));
+    let own = (0..16).map(|n| json!({"name": format!("g{n}"), "expression": "true"}));
+    let stored = rollout(&triggered(
+        &json!({"gates": own.chain(guards.clone()).collect::<Value>()}),
+    ));
+    assert!(may_start(&stored));
+    let mut paused = stored.clone();
+    paused["spec"]["paused"] = json!(true);
+    let errors = NodeRolloutStrategy.validate_update(&paused, &stored, &context());
+    assert_eq!(paths(&errors), "");
+    assert!(!may_start(&rollout(&json!({"gates": guards}))));
 }
 
 #[test]

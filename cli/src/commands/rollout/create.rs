@@ -1,7 +1,6 @@
 //! Creates a NodeRollout with the plugin's defaults.
 
 use drydock_client::noderollout::{Action, NodeRollout, NodeRolloutSpec, Until};
-use drydock_machinery::rollout::set_guards;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::{ListParams, ObjectMeta};
 use serde_json::{Value, json};
@@ -15,7 +14,6 @@ const FLAG: &str = "--exclude-from-load-balancers";
 /// Creates the rollout with strict field validation. An older server would otherwise drop the fields that it does not know, such
 /// as `spec.trigger`, and store a rollout that does not do what the user asked for.
 pub(super) async fn create(session: &Session, name: &str, mut spec: NodeRolloutSpec) -> Result<Value, Error> {
-    set_guards(&mut spec);
     let is_default = spec.load_balancers.is_none() && reboots(&spec.action);
     spec.load_balancers.take_if(|options| !options.exclude);
     if !is_default || !has_load_balancers(session).await {

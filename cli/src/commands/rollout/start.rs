@@ -227,8 +227,8 @@ fn changes(
     let mut spec = given.clone();
     if !given.gates.is_empty() {
         // A new gate replaces the old gate of the same name. A new gate that examines the node also replaces the old gates that
-        // examine the node and have the same `when`, except guards. (A guard is a gate that keeps older releases of Drydock from
-        // running the rollout.) All other gates stay, so that adding a gate for a change freeze does not drop a gate on alerts.
+        // examine the node and have the same `when`, except guards. (A guard is a gate that Drydock 0.11 and earlier
+        // added.) All other gates stay, so that adding a gate for a change freeze does not drop a gate on alerts.
         let replaces = |new: &Gate, old: &Gate| {
             new.name == old.name
                 || (new.is_on_node() && old.is_on_node() && new.when == old.when && !old.is_guard())

@@ -1,7 +1,6 @@
 //! Rollouts with a trigger and a breaker.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_client::noderollout::TRIGGER_GUARD;
 use serde_json::{Value, json};
 
 use super::operator::{complete, status};
@@ -17,7 +16,6 @@ async fn start(scope: &Scope, more: Value) -> Result<String> {
     let created = scope
         .create(rollout(&scope.name, &scope.name).spec(spec).spec(more))
         .await?;
-    ensure!(created["spec"]["gates"][0]["name"] == TRIGGER_GUARD, "{created}");
     Ok(path_of(&created))
 }
 
