@@ -37,6 +37,12 @@ pub enum Error {
     /// A setting, and what it must be.
     #[error("{0} must be {1}")]
     Invalid(&'static str, &'static str),
+    /// The user has the auth provider `gcp`, which kubectl has removed too.
+    #[error(
+        "the auth-provider gcp is not supported: install gke-gcloud-auth-plugin, and run gcloud container clusters \
+         get-credentials again"
+    )]
+    GcpProvider,
     /// rustls rejects the name, though Go may accept it.
     #[error(
         "tls-server-name must be an IP address, or a DNS name whose labels have at most 63 characters. If kubectl accepts \

@@ -313,11 +313,18 @@ async fn refreshed_oidc_tokens_are_shared_through_the_kubeconfig() {
 }
 
 #[tokio::test]
-async fn the_gcp_provider_runs_its_command() {
-    let scene = Scene::serving().await;
-    let user =
-        json!({"auth-provider": {"name": "gcp", "config": {"cmd-path": "printf", "cmd-args": "printed"}}});
-    assert_eq!(who(&scene.client(user, Protocol::Http1).await).await, "printed");
+async fn the_gcp_provider_is_rejected_with_its_replacement() {
+    let scene = Scene::new().await;
+    let config = json!({
+        "clusters": [{"name": "", "cluster": {"server": scene.url(), "insecure-skip-tls-verify": true}}],
+        "users": [{"name": "", "user": {"auth-provider": {"name": "gcp", "config": {"access-token": "secret"}}}}],
+    });
+    scene.write("config", config.to_string());
+    let kubeconfig = Kubeconfig::read(&scene.path("config")).unwrap();
+    let selection = select(kubeconfig, Overrides::default(), None).unwrap();
+    let target = Target::new(selection, false, scene.clock.clone()).await;
+    let error = target.err().unwrap().to_string();
+    assert!(error.contains("install gke-gcloud-auth-plugin"), "{error}");
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! A user's credential, renewed when it expires or the server rejects it.
 
 mod exec;
-mod gcp;
 mod oidc;
 
 use std::sync::{Arc, Mutex};
@@ -122,7 +121,7 @@ impl Credentials {
                 next.expires = next.expires.into_iter().chain(expires).min();
             }
             (Some(provider), _) if provider.name == "gcp" => {
-                next.authorization = Some(gcp::authorization(provider).await?);
+                return Err(Error::GcpProvider);
             }
             (Some(_), _) => {
                 return Err(Error::Invalid(
