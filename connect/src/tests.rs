@@ -373,6 +373,18 @@ async fn a_server_that_goes_silent_is_noticed_within_45_seconds() {
 }
 
 #[tokio::test]
+async fn a_plugin_may_print_json_with_tabs_or_yaml() {
+    let scene = Scene::serving().await;
+    for printed in [
+        "{\n\t\"spec\":\t{\n\t\t\"interactive\":\tfalse\n\t},\n\t\"status\":\t{\n\t\t\"token\":\t\"a\\/b\\u002b\"\n\t}\n}\n",
+        "status:\n  token: a/b+\n",
+    ] {
+        scene.write("issued", printed);
+        assert_eq!(who(&scene.plugin_client().await).await, "a/b+", "{printed}");
+    }
+}
+
+#[tokio::test]
 async fn concurrent_calls_share_a_failed_login() {
     let scene = Scene::serving().await;
     scene.issue(json!({"token": "first"}), 10);

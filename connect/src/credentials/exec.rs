@@ -86,9 +86,9 @@ pub(super) async fn run(plugin: &Exec, cluster: &Cluster) -> Result<Credential, 
     if !status.success() {
         return Err(failed(&format!("failed ({status})")));
     }
-    let printed: Value = serde_json::from_slice(&stdout).or_else(|_| {
-        serde_saphyr::from_slice(&stdout).map_err(|_| failed("printed no valid ExecCredential"))
-    })?;
+    // JSON is YAML too.
+    let printed: Value =
+        serde_saphyr::from_slice(&stdout).map_err(|_| failed("printed no valid ExecCredential"))?;
     let field = |name: &str| {
         printed
             .get("status")?

@@ -20,20 +20,17 @@ pub(super) const RESERVED_KEY: &str = r#""$serde_json::private::RawValue""#;
 pub(super) const RENAMED_KEY: &str = r#""$serde_json::private::RawValue (renamed)""#;
 /// `serde_json` rejects more than 128 levels. No field that a program reads is nearly as deep.
 const MAX_DEPTH: usize = 100;
-/// Strings at or below these keys are free text, and stay as they are even if they look like times.
-const FREE_TEXT: [&str; 11] = [
-    r#""annotations""#,
-    r#""data""#,
-    r#""labels""#,
-    r#""matchLabels""#,
-    r#""message""#,
-    r#""name""#,
-    r#""nodeSelector""#,
-    r#""options""#,
-    r#""selector""#,
-    r#""value""#,
-    r#""volumeAttributes""#,
+/// The keys of these maps are content, and not the names of fields.
+pub(super) const FREE_MAPS: [&str; 6] = [
+    "annotations",
+    "data",
+    "labels",
+    "matchLabels",
+    "nodeSelector",
+    "volumeAttributes",
 ];
+/// Strings at or below these keys, and in [`FREE_MAPS`], are free text. They stay as they are even if they look like times.
+const FREE_TEXT: [&str; 5] = ["message", "name", "options", "selector", "value"];
 /// How the keys of times end.
 const TIME_KEYS: [&str; 6] = [
     r#"Timestamp""#,
@@ -98,7 +95,7 @@ pub(super) fn repair(json: &str) -> Cow<'_, str> {
     let shallow = shallow(json);
     let mut tokens = Tokens(&shallow);
     while let Some(token) = tokens.next() {
-        let is_free_text = open.last() == Some(&true) || key.is_some_and(|key| FREE_TEXT.contains(&key));
+        let is_free_text = open.last() == Some(&true) || key.is_some_and(holds_free_text);
         let mut replacement = None;
         match token.as_bytes() {
             [b'{' | b'['] => {
@@ -182,4 +179,10 @@ pub(super) fn exceeded_bound(text: &str) -> Option<&'static str> {
     } else {
         (year.len() > 4 || year == "9999").then_some(LATEST)
     }
+}
+
+/// `key` has its quotes.
+fn holds_free_text(key: &str) -> bool {
+    let name = key.trim_matches('"');
+    FREE_MAPS.contains(&name) || FREE_TEXT.contains(&name)
 }

@@ -8,7 +8,7 @@ use kube::api::ObjectMeta;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::repair::{decode, decode_with};
+use super::repair::{FREE_MAPS, decode, decode_with};
 use super::size::EXCEEDS;
 use super::tokens::{member, parts};
 
@@ -23,15 +23,6 @@ const WITHOUT_PLACEHOLDER: [&str; 4] = [
 ];
 /// How many levels deep `with_field` looks.
 const MAX_FIELD_DEPTH: usize = 12;
-/// The keys of these maps are content, and not the names of fields.
-const FREE_MAPS: [&str; 6] = [
-    "annotations",
-    "data",
-    "labels",
-    "matchLabels",
-    "nodeSelector",
-    "volumeAttributes",
-];
 /// How many objects `is_new` remembers.
 const MAX_REPORTED: usize = 4096;
 

@@ -79,10 +79,7 @@ impl<K: Clone + DeserializeOwned + Send + 'static> Api<K> {
         });
         let events = lines.filter_map(move |line| {
             std::future::ready(match line {
-                Ok(line) => match str::from_utf8(&line) {
-                    Ok(line) => event(&decoder, line),
-                    Err(_) => event(&decoder, &String::from_utf8_lossy(&line)),
-                },
+                Ok(line) => event(&decoder, &String::from_utf8_lossy(&line)),
                 Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::UnexpectedEof) => None,
                 Err(error) => Some(Err(kube::Error::ReadEvents(error))),
             })

@@ -1,6 +1,5 @@
 //! JSON decoding into sorted maps, with detection of duplicate keys.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -26,10 +25,7 @@ use crate::field_error::MAX_ERRORS;
 /// [`DecodeError::Syntax`] if `bytes` are not a single JSON document; [`DecodeError::TooDeep`] if nesting exceeds the
 /// limit.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => String::from_utf8_lossy(bytes),
-    };
+    let text = String::from_utf8_lossy(bytes);
     match parse(&text) {
         Ok(decoded) => Ok(decoded),
         Err(error) => match syntax::replace_lone_surrogates(&text) {
