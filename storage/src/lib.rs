@@ -9,7 +9,6 @@ pub mod conformance;
 mod error;
 pub mod etcd;
 pub mod export;
-mod hex;
 mod key;
 pub mod memory;
 pub mod metrics;

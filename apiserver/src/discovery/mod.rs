@@ -188,19 +188,8 @@ fn respond_with_etag(document: &Bytes, tag: &HeaderValue, headers: &HeaderMap) -
 
 /// The document's `ETag`: its SHA-512 in upper-case hex, in quotes.
 pub(crate) fn entity_tag(document: &[u8]) -> HeaderValue {
-    let text = format!("\"{}\"", hex_upper(digest(&SHA512, document).as_ref()));
+    let text = format!("\"{}\"", hex::encode_upper(digest(&SHA512, document)));
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
-}
-
-pub(crate) fn hex_upper(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            // Writing into a String cannot fail.
-            let _ok = write!(text, "{byte:02X}");
-            text
-        })
 }
 
 fn document(value: &Value) -> Bytes {

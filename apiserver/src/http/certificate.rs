@@ -168,7 +168,7 @@ fn read_leaf(der: &CertificateDer<'_>) -> Result<Leaf, UnreadableCertificate> {
         common_name: String::new(),
         organizations: Vec::new(),
         uid: String::new(),
-        fingerprint: hex(digest::digest(&digest::SHA256, der).as_ref()),
+        fingerprint: hex::encode(digest::digest(&digest::SHA256, der)),
         serial: certificate.raw_serial_as_string(),
         not_before: certificate.validity().not_before.timestamp(),
         not_after: certificate.validity().not_after.timestamp(),
@@ -185,18 +185,6 @@ fn read_leaf(der: &CertificateDer<'_>) -> Result<Leaf, UnreadableCertificate> {
         }
     }
     Ok(leaf)
-}
-
-/// Lower-case hex.
-fn hex(bytes: &[u8]) -> String {
-    use fmt::Write as _;
-    bytes
-        .iter()
-        .fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-            // Writing into a String cannot fail.
-            let _ok = write!(text, "{byte:02x}");
-            text
-        })
 }
 
 /// When a DER certificate expires, in seconds since 1970; `None` if it cannot be parsed.

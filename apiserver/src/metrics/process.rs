@@ -1,26 +1,18 @@
 //! The standard Prometheus `process_*` metrics, read from `/proc` at each scrape.
 
-use std::{fs, path::Path};
-
+use procfs::process::LimitValue;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{counter::ConstCounter, gauge::ConstGauge},
 };
 
-/// Clock ticks per second in `/proc`: Linux's `USER_HZ`, which is 100 on x86 and Arm.
-const TICKS_PER_SECOND: f64 = 100.0;
-/// Indexes of fields in `/proc/self/stat`, counted from 0 after the command name.
-const USER_TICKS: usize = 11;
-const SYSTEM_TICKS: usize = 12;
-const START_TICKS: usize = 19;
-
 /// The `process_*` metrics. Values that cannot be read are omitted.
 #[derive(Debug)]
 pub(super) struct Process;
 
 /// The process's resource usage, as read from `/proc`.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Usage {
     cpu_seconds: Option<f64>,
     start_seconds: Option<f64>,
@@ -32,7 +24,7 @@ struct Usage {
 
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), std::fmt::Error> {
-        let usage = Usage::read();
+        let usage = Usage::read().unwrap_or_default();
         if let Some(seconds) = usage.cpu_seconds {
             let counter = ConstCounter::new(seconds);
             counter.encode(encoder.encode_descriptor(
@@ -75,80 +67,45 @@ impl Collector for Process {
 }
 
 impl Usage {
-    fn read() -> Self {
-        let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let mut usage = Self::parse(
-            &text("/proc/self/stat"),
-            &text("/proc/self/status"),
-            &text("/proc/self/limits"),
-            &text("/proc/stat"),
-        );
-        usage.open_files = count_entries(Path::new("/proc/self/fd"));
-        usage
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "Prometheus stores every sample as a float"
+    )]
+    fn read() -> Option<Self> {
+        let process = procfs::process::Process::myself().ok()?;
+        let stat = process.stat().ok()?;
+        let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
+        let boot = procfs::boot_time_secs().ok();
+        Some(Self {
+            cpu_seconds: Some(seconds(stat.utime + stat.stime)),
+            start_seconds: boot.map(|boot| boot as f64 + seconds(stat.starttime)),
+            resident_bytes: Some((stat.rss * procfs::page_size()) as f64),
+            virtual_bytes: Some(stat.vsize as f64),
+            open_files: process.fd_count().ok().map(|count| count as f64),
+            max_files: match process.limits().map(|limits| limits.max_open_files.soft_limit) {
+                Ok(LimitValue::Value(limit)) => Some(limit as f64),
+                _ => None,
+            },
+        })
     }
-
-    fn parse(stat: &str, status: &str, limits: &str, system: &str) -> Self {
-        // Count the fields from the last `)`, because the command name may contain spaces and parentheses.
-        let fields: Vec<&str> = stat
-            .rsplit_once(')')
-            .map_or("", |(_, rest)| rest)
-            .split_whitespace()
-            .collect();
-        let ticks = |index: usize| number(fields.get(index).copied());
-        let boot = number(line_value(system, "btime "));
-        let kibibytes = |name: &str| number(line_value(status, name)).map(|size| size * 1024.0);
-        Self {
-            cpu_seconds: ticks(USER_TICKS)
-                .zip(ticks(SYSTEM_TICKS))
-                .map(|(user, system)| (user + system) / TICKS_PER_SECOND),
-            start_seconds: boot
-                .zip(ticks(START_TICKS))
-                .map(|(boot, ticks)| boot + ticks / TICKS_PER_SECOND),
-            resident_bytes: kibibytes("VmRSS:"),
-            virtual_bytes: kibibytes("VmSize:"),
-            open_files: None,
-            max_files: number(line_value(limits, "Max open files")),
-        }
-    }
-}
-
-/// The first word after `name` at the start of a line.
-fn line_value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.lines()
-        .find_map(|line| line.strip_prefix(name))?
-        .split_whitespace()
-        .next()
-}
-
-fn number(text: Option<&str>) -> Option<f64> {
-    text?.parse().ok()
-}
-
-fn count_entries(folder: &Path) -> Option<f64> {
-    let count = u32::try_from(fs::read_dir(folder).ok()?.count()).ok()?;
-    Some(f64::from(count))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]
-    fn the_files_of_proc_are_parsed() {
-        let stat = "42 (a b) c) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 4 0 1000 1000000 256 18446744073709551615";
-        let status = "Name:\ta\nVmSize:\t    2048 kB\nVmRSS:\t     512 kB\n";
-        let limits = "Limit                     Soft Limit           Hard Limit           Units\nMax open files            1024                 4096                 files\n";
-        assert_eq!(
-            Usage::parse(stat, status, limits, "cpu  1 2\nbtime 1700000000\n"),
-            Usage {
-                cpu_seconds: Some(3.0),
-                start_seconds: Some(1_700_000_010.0),
-                resident_bytes: Some(512.0 * 1024.0),
-                virtual_bytes: Some(2048.0 * 1024.0),
-                open_files: None,
-                max_files: Some(1024.0),
-            }
+    fn the_usage_is_in_seconds_and_bytes() {
+        let usage = Usage::read().unwrap();
+        let age = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() - usage.start_seconds.unwrap();
+        assert!(age.abs() < 86_400.0, "{usage:?}");
+        assert!(usage.resident_bytes > Some(1e6), "{usage:?}");
+        assert!(usage.virtual_bytes > usage.resident_bytes, "{usage:?}");
+        assert!(
+            usage.open_files >= Some(3.0) && usage.max_files > usage.open_files,
+            "{usage:?}"
         );
-        assert_eq!(Usage::parse("", "", "", ""), Usage::default());
     }
 }

@@ -29,7 +29,7 @@ use http::{HeaderMap, Response, StatusCode};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::discovery::{entity_tag, hex_upper};
+use crate::discovery::entity_tag;
 use crate::error::ApiError;
 use crate::http::body::ResponseBody;
 use crate::registry::catalog::Catalog;
@@ -55,7 +55,7 @@ impl Document {
     }
 
     fn encoded(media_type: &'static str, bytes: Bytes) -> Self {
-        let hash = hex_upper(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA512, &bytes).as_ref());
+        let hash = hex::encode_upper(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA512, &bytes));
         Self {
             media_type,
             tag: entity_tag(&bytes),

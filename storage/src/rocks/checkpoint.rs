@@ -20,7 +20,6 @@ use super::handle::RocksStore;
 use super::progress::{ContentHash, MaintenanceError, Progress, REPORT_EVERY, at};
 use super::recover::{self, Position};
 use crate::Key;
-use crate::hex::hex;
 use crate::record::{Records, StoredState};
 use crate::seal::Seal;
 
@@ -303,7 +302,7 @@ fn fingerprint(file: &mut File) -> io::Result<(u64, String)> {
     loop {
         let read = file.read(&mut block)?;
         if read == 0 {
-            return Ok((bytes, hex(&hash.finalize())));
+            return Ok((bytes, hex::encode(hash.finalize())));
         }
         bytes += read as u64;
         hash.update(block.get(..read).unwrap_or_default());

@@ -8,7 +8,6 @@ use thiserror::Error;
 
 use super::error::{EngineError, OpenError};
 use crate::export::ExportError;
-use crate::hex::hex;
 use crate::record::{RecordError, Records, StoredState};
 use crate::{Key, StoreError, Value};
 
@@ -117,6 +116,6 @@ impl ContentHash {
     }
 
     pub(crate) fn finish(self) -> String {
-        hex(&self.0.finalize())
+        hex::encode(self.0.finalize())
     }
 }

@@ -274,9 +274,7 @@ mod tests {
     const KINDS: [CipherKind; 3] = [CipherKind::AesGcm, CipherKind::AesCbc, CipherKind::Secretbox];
 
     fn unhex(text: &str) -> Vec<u8> {
-        (0..text.len() / 2)
-            .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
-            .collect()
+        hex::decode(text).unwrap()
     }
 
     proptest! {

@@ -10,8 +10,6 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use sha2::{Digest as _, Sha256};
 
-use crate::hex::hex;
-
 /// Labels of transformations.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Transformed {
@@ -345,5 +343,5 @@ pub(super) fn hash(id: &str) -> String {
     if id.is_empty() {
         return String::new();
     }
-    format!("sha256:{}", hex(&Sha256::digest(id.as_bytes())))
+    format!("sha256:{}", hex::encode(Sha256::digest(id.as_bytes())))
 }

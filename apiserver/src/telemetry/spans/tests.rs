@@ -37,12 +37,6 @@ fn spans(endpoint: &str, per_million: u32) -> Arc<RequestTracer> {
     RequestTracer::start(&settings, "pod-0").unwrap()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
-}
-
 #[test]
 fn names_have_the_parts_of_the_path_but_no_names_of_objects() {
     for (line, expected) in [
@@ -78,7 +72,11 @@ async fn spans_arrive_at_the_collector_with_those_inside() {
     let (root, create) = (collector.span("POST /apis/g/v/rs"), collector.span("Create"));
     assert_eq!(create.parent_span_id, root.span_id);
     assert_eq!(collector.span("Transact").parent_span_id, create.span_id);
-    let expected = format!("00-{}-{}-01", hex(&root.trace_id), hex(&create.span_id));
+    let expected = format!(
+        "00-{}-{}-01",
+        hex::encode(&root.trace_id),
+        hex::encode(&create.span_id)
+    );
     assert_eq!(carried["traceparent"], expected);
     let sent = format!("{:?}", collector.0.lock().unwrap());
     for text in ["drydock-apiserver", "pod-0", "\"audit-id\"", "\"id\"", "201"] {
@@ -106,9 +104,13 @@ async fn only_observers_continue_the_trace_that_they_send() {
                 continue;
             }
             let span = found.last().unwrap();
-            assert_eq!(hex(&span.trace_id) == TRACE, continues, "{group}");
-            assert_eq!(hex(&span.parent_span_id) == PARENT, continues, "{group}");
-            let links: Vec<String> = span.links.iter().map(|link| hex(&link.trace_id)).collect();
+            assert_eq!(hex::encode(&span.trace_id) == TRACE, continues, "{group}");
+            assert_eq!(hex::encode(&span.parent_span_id) == PARENT, continues, "{group}");
+            let links: Vec<String> = span
+                .links
+                .iter()
+                .map(|link| hex::encode(&link.trace_id))
+                .collect();
             assert_eq!(links == [TRACE], !continues, "{group}: {links:?}");
         }
     }

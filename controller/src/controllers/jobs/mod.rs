@@ -4,7 +4,6 @@ mod admission;
 mod pod_security;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_connect::objects::Api;
@@ -78,11 +77,7 @@ pub fn describe(error: &Error, what: &str, remedy: &str) -> String {
 /// The SHA-256 digest of a text, in hex.
 #[must_use]
 pub fn hex_digest(text: &str) -> String {
-    let mut hex = String::new();
-    for byte in digest(&SHA256, text.as_bytes()).as_ref() {
-        write!(hex, "{byte:02x}").unwrap_or_default();
-    }
-    hex
+    hex::encode(digest(&SHA256, text.as_bytes()))
 }
 
 /// A Job name made from `stem`, which may be shortened, and a hash of `identity`. The same arguments give the same name, so a
