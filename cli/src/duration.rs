@@ -1,22 +1,6 @@
 //! Durations on the command line.
 
-use std::time::Duration;
-
-use drydock_machinery::duration::{self, InvalidDuration};
-use jiff::{Span, SpanRelativeTo};
-
-/// Parses the formats of [`duration::parse`], and also weeks and days, as in `1d12h`. A day has 24 hours.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidDuration> {
-    let with_days = || {
-        let span: Span = text.parse().ok()?;
-        let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        // Limit the duration to `i64` nanoseconds, as `duration::parse` does, so that adding it to a time cannot overflow.
-        Some(Duration::from_nanos(
-            i64::try_from(length.as_nanos()).ok()?.try_into().ok()?,
-        ))
-    };
-    duration::parse(text).or_else(|error| with_days().ok_or(error))
-}
+pub(crate) use drydock_machinery::duration::parse as parse_duration;
 
 /// Parses a duration to whole seconds. It rounds up, so that a short duration does not become 0, which for several flags means
 /// "do not wait".

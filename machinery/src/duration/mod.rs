@@ -6,14 +6,13 @@ mod human;
 use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 pub use self::go::{DurationError, parse_go_duration};
 pub(crate) use self::human::human_duration;
 
 /// Why the value of a flag or an annotation is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidDuration {
     /// The text is not a duration.
     #[error("{0:?} is not a duration such as 90s or 10m")]
@@ -23,7 +22,7 @@ pub enum InvalidDuration {
     Negative,
 }
 
-/// Parses a duration in Go's format, or spelled out as in `2 hours` and `PT2H`.
+/// Parses a duration in Go's format, or spelled out as in `2 hours`, `1d12h` and `PT2H`. A day has 24 hours.
 ///
 /// # Errors
 /// See [`InvalidDuration`].
@@ -31,7 +30,12 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let parsed = parse_go_duration(text)
         .map(SignedDuration::from_nanos)
         .ok()
-        .or_else(|| text.parse().ok())
+        .or_else(|| {
+            text.parse::<Span>()
+                .ok()?
+                .to_duration(SpanRelativeTo::days_are_24_hours())
+                .ok()
+        })
         // Go's limit of 292 years, so that adding it to a time cannot overflow.
         .filter(|parsed| i64::try_from(parsed.as_nanos()).is_ok())
         .ok_or_else(|| InvalidDuration::Syntax(text.to_owned()))?;
@@ -69,8 +73,13 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_secs(90)), "{text}");
         }
         assert_eq!(parse("0"), Ok(Duration::ZERO));
-        assert_eq!(parse("-5s"), Err(InvalidDuration::Negative));
-        for text in ["", "10", "soon", "1d", "3000000h"] {
+        for (text, hours) in [("1d", 24), ("1d12h", 36), ("2 days", 48), ("1w", 168)] {
+            assert_eq!(parse(text), Ok(Duration::from_hours(hours)), "{text}");
+        }
+        for text in ["-5s", "-1d"] {
+            assert_eq!(parse(text), Err(InvalidDuration::Negative));
+        }
+        for text in ["", "10", "soon", "1 month", "1y", "999999d", "3000000h"] {
             assert_eq!(parse(text), Err(InvalidDuration::Syntax(text.to_owned())));
         }
     }
