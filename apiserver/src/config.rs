@@ -39,7 +39,7 @@ pub trait CommandLine: Parser {
 /// # Errors
 /// [`ConfigError`].
 pub fn parse<L: CommandLine>(mut arguments: Vec<OsString>) -> Result<L, ConfigError> {
-    let line: L = drydock_connect::flags::parse(arguments.clone()).map_err(ConfigError::Flags)?;
+    let line = L::try_parse_from(&arguments).map_err(ConfigError::Flags)?;
     let (Some(path), Some(matches)) = (line.config_file(), drydock_connect::flags::given::<L>(&arguments))
     else {
         return Ok(line);
@@ -51,7 +51,7 @@ pub fn parse<L: CommandLine>(mut arguments: Vec<OsString>) -> Result<L, ConfigEr
             arguments.push(format!("--{flag}={value}").into());
         }
     }
-    drydock_connect::flags::parse(arguments).map_err(|error| file::invalid(path, &error))
+    L::try_parse_from(arguments).map_err(|error| file::invalid(path, &error))
 }
 
 #[cfg(test)]

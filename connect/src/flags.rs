@@ -1,67 +1,61 @@
-//! Parses command lines with one rule for all comma-separated lists: `--FLAG=`, or an empty environment variable, is an empty list,
-//! and replaces the default. clap would read it as a list of one empty string.
+//! One rule for all comma-separated lists on command lines: `--FLAG=`, or an empty environment variable, is an empty list, and
+//! replaces the default. clap's `value_delimiter` would read it as a list of one empty string.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
-use clap::builder::ValueParser;
-use clap::{Arg, ArgAction, ArgMatches, Command, Id, Parser};
+use clap::builder::{PossibleValue, StringValueParser, TypedValueParser, ValueParserFactory};
+use clap::{Arg, ArgMatches, Command, Parser};
 
-/// A hidden flag that [`parse`] appends. It overrides the empty lists, which is clap's only way to drop a flag's values.
-const DROP_EMPTY_LISTS: &str = "drop-empty-lists";
+/// One value of a flag. Declare the flag as `Vec<List<T>>`, so that it may be repeated, and read it with [`items`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct List<T>(Vec<T>);
 
-/// Parses a command line, program name first.
-///
-/// # Errors
-/// The command line is invalid, or asks for the help or the version.
-pub fn parse<P: Parser>(mut arguments: Vec<OsString>) -> Result<P, clap::Error> {
-    let Some(given) = given::<P>(&arguments) else {
-        return P::try_parse_from(arguments);
-    };
-    let command = dropping_empty_lists(P::command(), &given, &mut arguments);
-    P::from_arg_matches(&command.try_get_matches_from(arguments)?)
+/// The items of all values of a flag.
+#[must_use]
+pub fn items<T: Clone>(lists: &[List<T>]) -> Vec<T> {
+    lists.iter().flat_map(|list| &list.0).cloned().collect()
 }
 
-/// The flags that a command line and the environment set, up to the first invalid one. Lists have raw values, and include the
-/// empty ones. `None` if the command line asks for the help or the version.
+/// Parses a [`List`], given the parser of an item. Unlike `FromStr`, it lets the help name the possible items.
+#[derive(Debug, Clone)]
+pub struct ListOf<P>(pub P);
+
+impl<P: TypedValueParser> TypedValueParser for ListOf<P> {
+    type Value = List<P::Value>;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Self::Value, clap::Error> {
+        let text = StringValueParser::new().parse_ref(command, flag, value)?;
+        let items = text.split(',').filter(|_| !text.is_empty());
+        let parsed = items.map(|item| self.0.parse_ref(command, flag, item.as_ref()));
+        parsed.collect::<Result<_, _>>().map(List)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
+    }
+}
+
+impl ValueParserFactory for List<String> {
+    type Parser = ListOf<StringValueParser>;
+
+    fn value_parser() -> Self::Parser {
+        ListOf(StringValueParser::new())
+    }
+}
+
+/// The flags that a command line and the environment set, up to the first invalid one. `None` if the command line asks for the
+/// help or the version.
 #[must_use]
 pub fn given<P: Parser>(arguments: &[OsString]) -> Option<ArgMatches> {
-    let command = with_raw_lists(P::command()).ignore_errors(true);
-    command.try_get_matches_from(arguments).ok()
-}
-
-fn with_raw_lists(command: Command) -> Command {
-    let raw = |flag: Arg| match flag.get_value_delimiter() {
-        Some(_) => flag.value_parser(ValueParser::os_string()),
-        None => flag,
-    };
-    command.mut_args(raw).mut_subcommands(with_raw_lists)
-}
-
-fn dropping_empty_lists(command: Command, given: &ArgMatches, arguments: &mut Vec<OsString>) -> Command {
-    if let Some((name, given)) = given.subcommand() {
-        return command.mut_subcommand(name, |chosen| dropping_empty_lists(chosen, given, arguments));
-    }
-    let is_empty = |id: &Id| given.get_raw(id.as_str()).is_some_and(|values| values.eq([""]));
-    let lists = command
-        .get_arguments()
-        .filter(|flag| flag.get_value_delimiter().is_some());
-    let empty: Vec<Id> = lists.map(|flag| flag.get_id().clone()).filter(is_empty).collect();
-    if empty.is_empty() {
-        return command;
-    }
-    arguments.push(format!("--{DROP_EMPTY_LISTS}").into());
-    let unset = |flag: Arg| {
-        flag.value_parser(ValueParser::os_string())
-            .env(None)
-            .default_value(None)
-    };
-    let command = empty
-        .iter()
-        .fold(command, |command, id| command.mut_arg(id, unset));
-    let dropping = Arg::new(DROP_EMPTY_LISTS)
-        .long(DROP_EMPTY_LISTS)
-        .action(ArgAction::SetTrue);
-    command.arg(dropping.hide(true).overrides_with_all(empty))
+    P::command()
+        .ignore_errors(true)
+        .try_get_matches_from(arguments)
+        .ok()
 }
 
 #[cfg(test)]
@@ -69,19 +63,16 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    enum Program {
-        Run {
-            #[arg(long, value_delimiter = ',', default_value = "default")]
-            names: Vec<String>,
-            #[arg(long, value_delimiter = ',')]
-            numbers: Vec<u8>,
-        },
+    struct Program {
+        #[arg(long, default_value = "default")]
+        names: Vec<List<String>>,
+        #[arg(long, value_parser = ListOf(clap::value_parser!(u8)))]
+        numbers: Vec<List<u8>>,
     }
 
     fn lists(flags: &[&str]) -> Result<(Vec<String>, Vec<u8>), clap::Error> {
-        let arguments = ["program", "run"].iter().chain(flags).map(Into::into);
-        let Program::Run { names, numbers } = parse(arguments.collect())?;
-        Ok((names, numbers))
+        let program = Program::try_parse_from(["program"].iter().chain(flags))?;
+        Ok((items(&program.names), items(&program.numbers)))
     }
 
     #[test]
@@ -90,28 +81,17 @@ mod tests {
             assert_eq!(lists(flags).unwrap(), (vec![], vec![]), "{flags:?}");
         }
         assert_eq!(lists(&["--numbers="]).unwrap().0, ["default"]);
-        assert_eq!(
-            lists(&["--names=", "--numbers=1,2"]).unwrap(),
-            (vec![], vec![1, 2])
-        );
         assert_eq!(lists(&["--names=a,"]).unwrap().0, ["a", ""]);
     }
 
     #[test]
-    fn errors_and_the_help_are_those_of_the_program() {
-        for (flag, expected) in [
-            ("--numbers=1,", "--numbers"),
-            ("--other", "--other"),
-            ("--help", "[default: default]"),
-        ] {
-            let text = lists(&["--names=", flag]).unwrap_err().to_string();
-            assert!(
-                text.contains(expected) && !text.contains(DROP_EMPTY_LISTS),
-                "{text}"
-            );
-        }
-        for arguments in [&["program"][..], &["program", "other"]] {
-            parse::<Program>(arguments.iter().map(Into::into).collect()).unwrap_err();
-        }
+    fn a_repeated_flag_adds_to_its_list() {
+        assert_eq!(lists(&["--numbers=1,2", "--numbers=3"]).unwrap().1, [1, 2, 3]);
+    }
+
+    #[test]
+    fn the_error_of_an_item_names_its_flag() {
+        let text = lists(&["--numbers=1,"]).unwrap_err().to_string();
+        assert!(text.contains("--numbers"), "{text}");
     }
 }

@@ -4,7 +4,7 @@
 //! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
 //! [`tls`] verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
 //! [`objects`] reads and writes objects through those clients, and [`file`](mod@file) reads configuration files.
-//! [`LogLine`] keeps what a cluster responds from forging log lines, and [`flags`] parses the command lines of our servers.
+//! [`LogLine`] keeps what a cluster responds from forging log lines, and [`flags`] parses the lists on the command lines of our servers.
 
 mod authorization;
 mod certificate;

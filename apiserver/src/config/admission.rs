@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use drydock_connect::flags::{List, ListOf, items};
 
 use super::error::ConfigError;
 use crate::admission::{AdmissionSettings, EnabledPlugins, HookLimits, PluginName};
@@ -14,20 +15,18 @@ pub(super) struct AdmissionFlags {
     #[arg(
         long,
         env = "DRYDOCK_ENABLE_ADMISSION_PLUGINS",
-        value_enum,
-        value_delimiter = ',',
+        value_parser = ListOf(clap::value_parser!(PluginName)),
         value_name = "PLUGINS"
     )]
-    enable_admission_plugins: Vec<PluginName>,
+    enable_admission_plugins: Vec<List<PluginName>>,
     /// Admission plugins to disable.
     #[arg(
         long,
         env = "DRYDOCK_DISABLE_ADMISSION_PLUGINS",
-        value_enum,
-        value_delimiter = ',',
+        value_parser = ListOf(clap::value_parser!(PluginName)),
         value_name = "PLUGINS"
     )]
-    disable_admission_plugins: Vec<PluginName>,
+    disable_admission_plugins: Vec<List<PluginName>>,
     /// File with an `AdmissionConfiguration` of `apiserver.config.k8s.io/v1`: the credentials for webhooks that ask for them.
     #[arg(long, env = "DRYDOCK_ADMISSION_CONTROL_CONFIG_FILE", value_name = "FILE")]
     admission_control_config_file: Option<PathBuf>,
@@ -47,7 +46,10 @@ pub(super) struct AdmissionFlags {
 
 impl AdmissionFlags {
     pub(super) fn validated(self) -> Result<AdmissionSettings, ConfigError> {
-        let enabled = EnabledPlugins::new(self.enable_admission_plugins, self.disable_admission_plugins);
+        let enabled = EnabledPlugins::new(
+            items(&self.enable_admission_plugins),
+            items(&self.disable_admission_plugins),
+        );
         let enabled = enabled.map_err(|both| {
             let text = format!("{both} is named by --enable-admission-plugins too");
             ConfigError::value("--disable-admission-plugins", text)

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
+use drydock_connect::flags::{List, items};
 
 use super::{
     error::ConfigError,
@@ -34,13 +35,8 @@ pub(super) struct EtcdFlags {
     )]
     storage_backend: StorageBackend,
     /// Client URLs of the members of etcd, comma separated: `http://HOST:PORT` or `https://HOST:PORT`.
-    #[arg(
-        long,
-        env = "DRYDOCK_ETCD_SERVERS",
-        value_delimiter = ',',
-        value_name = "URLS"
-    )]
-    etcd_servers: Vec<String>,
+    #[arg(long, env = "DRYDOCK_ETCD_SERVERS", value_name = "URLS")]
+    etcd_servers: Vec<List<String>>,
     /// CA bundle that verifies the certificates of etcd, PEM.
     #[arg(long, env = "DRYDOCK_ETCD_CAFILE", value_name = "FILE")]
     etcd_cafile: Option<PathBuf>,
@@ -71,7 +67,7 @@ impl EtcdFlags {
     /// [`ConfigError::Value`].
     pub(super) fn validated(&self) -> Result<Option<EtcdConfig>, ConfigError> {
         if self.storage_backend == StorageBackend::Rocksdb {
-            if !self.etcd_servers.is_empty() {
+            if !items(&self.etcd_servers).is_empty() {
                 return Err(ConfigError::value(
                     "--etcd-servers",
                     "needs --storage-backend=etcd",
@@ -79,7 +75,7 @@ impl EtcdFlags {
             }
             return Ok(None);
         }
-        if self.etcd_servers.is_empty() {
+        if items(&self.etcd_servers).is_empty() {
             return Err(ConfigError::value(
                 "--etcd-servers",
                 "is needed with --storage-backend=etcd",
@@ -99,7 +95,7 @@ impl EtcdFlags {
             ));
         }
         Ok(Some(EtcdConfig {
-            servers: self.etcd_servers.clone(),
+            servers: items(&self.etcd_servers),
             files: EtcdFiles {
                 ca: self.etcd_cafile.clone(),
                 certificate: self.etcd_certfile.clone(),

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::Path};
 
-use clap::{Arg, ArgMatches, Command, parser::ValueSource};
+use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 use serde::{
     Deserializer as _,
     de::{Error as _, MapAccess, Visitor},
@@ -53,7 +53,7 @@ impl<'de> Visitor<'de> for SettingsVisitor<'_> {
             let Some((flag, argument)) = flag_of(self.0, &member) else {
                 return Err(A::Error::custom(format!("unknown field {member:?}")));
             };
-            let value = if argument.get_value_delimiter().is_some() {
+            let value = if matches!(argument.get_action(), ArgAction::Append) {
                 let values: Option<Vec<String>> = members.next_value()?;
                 values.map(|values| values.join(","))
             } else if is_boolean(argument) {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use clap::Args;
+use drydock_connect::flags::{List, items};
 
 use super::{
     admission::AdmissionFlags,
@@ -64,48 +65,35 @@ struct HostFlags {
     requestheader_client_ca_file: Option<PathBuf>,
     /// Allowed common names of the front proxy's client certificate. If empty, any name is allowed. Ignored without
     /// --requestheader-client-ca-file.
-    #[arg(
-        long,
-        env = "DRYDOCK_REQUESTHEADER_ALLOWED_NAMES",
-        value_delimiter = ',',
-        value_name = "NAMES"
-    )]
-    requestheader_allowed_names: Vec<String>,
+    #[arg(long, env = "DRYDOCK_REQUESTHEADER_ALLOWED_NAMES", value_name = "NAMES")]
+    requestheader_allowed_names: Vec<List<String>>,
     /// Request headers in which the front proxy passes the user name.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_USERNAME_HEADERS",
-        value_delimiter = ',',
         default_value = "x-remote-user",
         value_name = "HEADERS"
     )]
-    requestheader_username_headers: Vec<String>,
+    requestheader_username_headers: Vec<List<String>>,
     /// Request headers in which the front proxy passes the user's UID.
-    #[arg(
-        long,
-        env = "DRYDOCK_REQUESTHEADER_UID_HEADERS",
-        value_delimiter = ',',
-        value_name = "HEADERS"
-    )]
-    requestheader_uid_headers: Vec<String>,
+    #[arg(long, env = "DRYDOCK_REQUESTHEADER_UID_HEADERS", value_name = "HEADERS")]
+    requestheader_uid_headers: Vec<List<String>>,
     /// Request headers in which the front proxy passes the user's groups.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_GROUP_HEADERS",
-        value_delimiter = ',',
         default_value = "x-remote-group",
         value_name = "HEADERS"
     )]
-    requestheader_group_headers: Vec<String>,
+    requestheader_group_headers: Vec<List<String>>,
     /// Prefixes of the request headers in which the front proxy passes the user's extra attributes.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_EXTRA_HEADERS_PREFIX",
-        value_delimiter = ',',
         default_value = "x-remote-extra-",
         value_name = "PREFIXES"
     )]
-    requestheader_extra_headers_prefix: Vec<String>,
+    requestheader_extra_headers_prefix: Vec<List<String>>,
 }
 
 /// Flags common to `serve` and `standalone`.
@@ -131,8 +119,8 @@ pub struct ServerFlags {
     #[arg(long, env = "DRYDOCK_TLS_MIN_VERSION", default_value = "VersionTLS12", value_parser = parse_tls_version, value_name = "VERSION")]
     tls_min_version: MinTlsVersion,
     /// Non-resource paths that need no authorization; a trailing * matches every such path with that prefix.
-    #[arg(long, env = "DRYDOCK_AUTHORIZATION_ALWAYS_ALLOW_PATHS", value_delimiter = ',', default_values_t = DEFAULT_ALWAYS_ALLOW.map(str::to_owned), value_name = "PATHS")]
-    authorization_always_allow_paths: Vec<String>,
+    #[arg(long, env = "DRYDOCK_AUTHORIZATION_ALWAYS_ALLOW_PATHS", default_values = DEFAULT_ALWAYS_ALLOW, value_name = "PATHS")]
+    authorization_always_allow_paths: Vec<List<String>>,
     #[command(flatten)]
     store: StorageFlags,
     /// Reload `--encryption-provider-config` when the file changes.
@@ -234,22 +222,16 @@ pub struct ServerFlags {
         long,
         env = "DRYDOCK_AUTHORIZATION_BULK_USERS",
         value_name = "USERS",
-        value_delimiter = ',',
         default_value = "system:serviceaccount:drydock-system:drydock-controller"
     )]
-    authorization_bulk_users: Vec<String>,
+    authorization_bulk_users: Vec<List<String>>,
     /// Run an access review for each object by name, for all users. The server then ignores --authorization-bulk-users,
     /// and does not assume that the front proxy has authorized the name in a request.
     #[arg(long, env = "DRYDOCK_AUTHORIZATION_REVIEW_EVERY_NAME", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authorization_review_every_name: bool,
     /// Names under k8s.io and kubernetes.io that requesters and interceptors may have in addition to the built-in ones.
-    #[arg(
-        long,
-        env = "DRYDOCK_ALLOWED_RESERVED_NAMES",
-        value_delimiter = ',',
-        value_name = "NAMES"
-    )]
-    allowed_reserved_names: Vec<String>,
+    #[arg(long, env = "DRYDOCK_ALLOWED_RESERVED_NAMES", value_name = "NAMES")]
+    allowed_reserved_names: Vec<List<String>>,
     /// For tests: compare caches with the store this often, and abort the process if they differ.
     #[arg(
         long,
@@ -303,7 +285,7 @@ impl ServeFlags {
 
 impl HostFlags {
     fn validated(self) -> Result<(HostConfig, AuthenticationOverrides), ConfigError> {
-        if self.requestheader_username_headers.is_empty() {
+        if items(&self.requestheader_username_headers).is_empty() {
             return Err(ConfigError::value(
                 "--requestheader-username-headers",
                 "must name a header",
@@ -312,13 +294,19 @@ impl HostFlags {
         for (setting, headers) in [
             (
                 "--requestheader-username-headers",
-                &self.requestheader_username_headers,
+                &items(&self.requestheader_username_headers),
             ),
-            ("--requestheader-uid-headers", &self.requestheader_uid_headers),
-            ("--requestheader-group-headers", &self.requestheader_group_headers),
+            (
+                "--requestheader-uid-headers",
+                &items(&self.requestheader_uid_headers),
+            ),
+            (
+                "--requestheader-group-headers",
+                &items(&self.requestheader_group_headers),
+            ),
             (
                 "--requestheader-extra-headers-prefix",
-                &self.requestheader_extra_headers_prefix,
+                &items(&self.requestheader_extra_headers_prefix),
             ),
         ] {
             if let Some(bad) = headers
@@ -335,11 +323,11 @@ impl HostFlags {
             .requestheader_client_ca_file
             .map(|ca_file| RequestHeaderOverrides {
                 ca_file,
-                allowed_names: self.requestheader_allowed_names,
-                username_headers: self.requestheader_username_headers,
-                uid_headers: self.requestheader_uid_headers,
-                group_headers: self.requestheader_group_headers,
-                extra_headers_prefixes: self.requestheader_extra_headers_prefix,
+                allowed_names: items(&self.requestheader_allowed_names),
+                username_headers: items(&self.requestheader_username_headers),
+                uid_headers: items(&self.requestheader_uid_headers),
+                group_headers: items(&self.requestheader_group_headers),
+                extra_headers_prefixes: items(&self.requestheader_extra_headers_prefix),
             });
         let host = HostConfig {
             kubeconfig: self.kubeconfig,
@@ -387,7 +375,7 @@ impl ServerFlags {
                 "must be set with --encryption-provider-config",
             ));
         }
-        let always_allow_paths = self.authorization_always_allow_paths;
+        let always_allow_paths = items(&self.authorization_always_allow_paths);
         if let Some(bad) = always_allow_paths.iter().find(|path| !path.starts_with('/')) {
             return Err(ConfigError::value(
                 "--authorization-always-allow-paths",
@@ -420,10 +408,10 @@ impl ServerFlags {
                 authorized: self.authorization_webhook_cache_authorized_ttl.0,
                 unauthorized: self.authorization_webhook_cache_unauthorized_ttl.0,
             },
-            bulk_users: self.authorization_bulk_users,
+            bulk_users: items(&self.authorization_bulk_users),
             review_every_name: self.authorization_review_every_name,
             reload_encryption: self.encryption_provider_config_automatic_reload,
-            allowed_reserved_names: self.allowed_reserved_names,
+            allowed_reserved_names: items(&self.allowed_reserved_names),
             debug_cache_check_period: self.debug_cache_check_period.map(|period| period.0),
             storage,
             audit: self.audit.validated()?,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory as _, Parser, ValueEnum};
-use drydock_connect::flags;
+use drydock_connect::flags::{self, List, items};
 use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::field_error::FieldPath;
 use drydock_machinery::names::AllowedNames;
@@ -180,10 +180,9 @@ struct Flags {
         long,
         env = "DRYDOCK_AUTHORIZATION_ALWAYS_ALLOW_PATHS",
         default_value = DEFAULT_OPEN_PATHS,
-        value_delimiter = ',',
         value_name = "PATHS"
     )]
-    authorization_always_allow_paths: Vec<String>,
+    authorization_always_allow_paths: Vec<List<String>>,
     /// The serving certificate of --secure-port. The file is reloaded when it changes. By default, the controller creates
     /// a self-signed certificate.
     #[arg(long, env = "DRYDOCK_TLS_CERT_FILE", value_name = "FILE")]
@@ -198,22 +197,12 @@ struct Flags {
     #[arg(long, env = "DRYDOCK_LOG_LEVEL", default_value = "info", value_name = "LEVEL")]
     log_level: String,
     /// Names under k8s.io and kubernetes.io that interceptors may have in addition to the built-in ones, separated by commas.
-    #[arg(
-        long,
-        env = "DRYDOCK_ALLOWED_RESERVED_NAMES",
-        value_delimiter = ',',
-        value_name = "NAMES"
-    )]
-    allowed_reserved_names: Vec<String>,
+    #[arg(long, env = "DRYDOCK_ALLOWED_RESERVED_NAMES", value_name = "NAMES")]
+    allowed_reserved_names: Vec<List<String>>,
     /// Pod labels with these prefixes, separated by commas, are not copied to eviction requests. Tracking labels with a
     /// prefix of Argo CD, Flux, kapp or Velero, such as argocd.argoproj.io/, are never copied.
-    #[arg(
-        long,
-        env = "DRYDOCK_EXCLUDED_LABEL_PREFIXES",
-        value_delimiter = ',',
-        value_name = "PREFIXES"
-    )]
-    excluded_label_prefixes: Vec<String>,
+    #[arg(long, env = "DRYDOCK_EXCLUDED_LABEL_PREFIXES", value_name = "PREFIXES")]
+    excluded_label_prefixes: Vec<List<String>>,
     /// For the benchmark that measures what the history of drains costs.
     #[arg(long, env = "DRYDOCK_DEBUG_WITHOUT_HISTORY", hide = true)]
     debug_without_history: bool,
@@ -265,7 +254,7 @@ impl Config {
             }
         }
         all.extend(arguments.into_iter().skip(1));
-        flags::parse::<Flags>(all)
+        Flags::try_parse_from(all)
             .map_err(ConfigError::Arguments)?
             .validate()
     }
@@ -341,7 +330,7 @@ impl Flags {
         self.controllers.validate()?;
         let path = FieldPath::new("name");
         let mut allowed_names = AllowedNames::default();
-        for name in &self.allowed_reserved_names {
+        for name in &items(&self.allowed_reserved_names) {
             let mut trial = AllowedNames::default();
             trial.extend([name.clone()]);
             let errors = trial.validate(&path, name);
@@ -349,8 +338,8 @@ impl Flags {
                 return Err(invalid("allowed-reserved-names", errors.to_string()));
             }
         }
-        allowed_names.extend(self.allowed_reserved_names);
-        if self.excluded_label_prefixes.iter().any(String::is_empty) {
+        allowed_names.extend(items(&self.allowed_reserved_names));
+        if items(&self.excluded_label_prefixes).iter().any(String::is_empty) {
             return Err(invalid("excluded-label-prefixes", "a prefix is empty"));
         }
         Ok(Config {
@@ -363,7 +352,7 @@ impl Flags {
                 timing,
             }),
             address: SocketAddr::new(self.bind_address, self.secure_port),
-            open_paths: self.authorization_always_allow_paths,
+            open_paths: items(&self.authorization_always_allow_paths),
             certificate,
             log: LogConfig {
                 format: self.log_format,
@@ -371,7 +360,7 @@ impl Flags {
             },
             watch_failure_deadline: self.watch_failure_deadline.0,
             allowed_names,
-            labels: RequestLabels::excluding(self.excluded_label_prefixes),
+            labels: RequestLabels::excluding(items(&self.excluded_label_prefixes)),
             controllers: self.controllers,
         })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use drydock_connect::flags::{List, ListOf, items};
 use http::{HeaderName, HeaderValue};
 
 use super::Controller;
@@ -20,8 +21,8 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 pub struct Flags {
     /// A Prometheus server that rollout gates may query: its name, and a file in kubeconfig format with its URL and
     /// credentials. Repeatable.
-    #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_delimiter = ',', value_name = "NAME=FILE", value_parser = parse_source)]
-    prometheus_sources: Vec<(String, PathBuf)>,
+    #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_name = "NAME=FILE", value_parser = ListOf(parse_source))]
+    prometheus_sources: Vec<List<(String, PathBuf)>>,
     /// An HTTP header for the queries to the Prometheus source NAME, such as main=X-Scope-OrgID:TENANT for Mimir.
     /// Repeatable.
     #[arg(
@@ -55,9 +56,9 @@ fn parse_source(text: &str) -> Result<(String, PathBuf), &'static str> {
 impl Flags {
     fn sources(&self) -> Result<PrometheusSources, InvalidFlag> {
         let mut by_name = BTreeMap::new();
-        for (name, file) in &self.prometheus_sources {
+        for (name, file) in items(&self.prometheus_sources) {
             let source = PrometheusSource {
-                kubeconfig: file.clone(),
+                kubeconfig: file,
                 ..PrometheusSource::default()
             };
             if by_name.insert(name.clone(), source).is_some() {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_connect::flags::{List, items};
 use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting, is_being_drained};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::dns_label_errors;
@@ -49,23 +50,17 @@ pub struct Flags {
     #[arg(
         long,
         env = "DRYDOCK_EVICTION_BRIDGE_UNPROTECTED_MANAGERS",
-        value_delimiter = ',',
         value_name = "NAMES"
     )]
-    eviction_bridge_unprotected_managers: Vec<String>,
+    eviction_bridge_unprotected_managers: Vec<List<String>>,
     /// Require callers of the webhook to present a client certificate from this CA, in addition to the secret in the
     /// webhook's path.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_CA_FILE", value_name = "FILE")]
     eviction_bridge_client_ca_file: Option<PathBuf>,
     /// The common names that the webhook accepts in client certificates, separated by commas. If empty, any name is
     /// accepted.
-    #[arg(
-        long,
-        env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_NAMES",
-        value_delimiter = ',',
-        value_name = "NAMES"
-    )]
-    eviction_bridge_client_names: Vec<String>,
+    #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_NAMES", value_name = "NAMES")]
+    eviction_bridge_client_names: Vec<List<String>>,
     /// TTL of the bridge's requests, counted from the last eviction attempt.
     #[arg(
         long,
@@ -129,7 +124,7 @@ impl Register for Flags {
             ));
         }
         let has_authority = self.eviction_bridge_client_ca_file.is_some();
-        if !has_authority && !self.eviction_bridge_client_names.is_empty() {
+        if !has_authority && !items(&self.eviction_bridge_client_names).is_empty() {
             return Err(InvalidFlag::new(
                 "eviction-bridge-client-names",
                 "needs --eviction-bridge-client-ca-file",
@@ -150,7 +145,7 @@ impl Register for Flags {
         let lifetime = self.eviction_bridge_request_lifetime.0;
         register_expiring_requester(registry, "evictionbridge", REQUESTER, lifetime);
         record::register(registry);
-        exemptions::register(registry, self.eviction_bridge_unprotected_managers.clone());
+        exemptions::register(registry, items(&self.eviction_bridge_unprotected_managers));
         let deadline = self.eviction_bridge_deadline.filter(|_| self.eviction_bridge);
         registry.lease_annotation(
             DEADLINE_ANNOTATION,
@@ -180,10 +175,10 @@ impl Flags {
         let options = Options {
             mode,
             deadline: self.eviction_bridge_deadline,
-            unprotected_managers: self.eviction_bridge_unprotected_managers,
+            unprotected_managers: items(&self.eviction_bridge_unprotected_managers),
             client_names: client_authority
                 .is_some()
-                .then_some(self.eviction_bridge_client_names),
+                .then_some(items(&self.eviction_bridge_client_names)),
             lifetime: self.eviction_bridge_request_lifetime.0,
             descheduler_lifetime: self.eviction_bridge_descheduler_lifetime.0,
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drydock_connect::flags::{List, items};
 use drydock_drain::taints::{OUTAGE_TAINTS, is_limited};
 use drydock_machinery::names::label_key_errors;
 
@@ -23,26 +24,23 @@ const WORKERS: usize = 8;
 pub struct Flags {
     /// Keys of `NoExecute` taints, separated by commas. If a pod tolerates such a taint for a limited time, and has a
     /// hook or another interceptor of its application, the controller runs the pod's interceptors during that time.
-    #[arg(
-        long,
-        env = "DRYDOCK_NOTICE_TAINTS",
-        value_delimiter = ',',
-        value_name = "KEYS"
-    )]
-    notice_taints: Vec<String>,
+    #[arg(long, env = "DRYDOCK_NOTICE_TAINTS", value_name = "KEYS")]
+    notice_taints: Vec<List<String>>,
 }
 
 impl Flags {
-    /// The keys of `--notice-taints`. An empty flag or environment variable gives no key.
-    fn keys(&self) -> impl Iterator<Item = &String> {
-        self.notice_taints.iter().filter(|key| !key.is_empty())
+    /// The keys of `--notice-taints`, without empty ones.
+    fn keys(&self) -> impl Iterator<Item = String> {
+        items(&self.notice_taints)
+            .into_iter()
+            .filter(|key| !key.is_empty())
     }
 }
 
 impl Register for Flags {
     fn validate(&self) -> Result<(), InvalidFlag> {
         for key in self.keys() {
-            let errors = label_key_errors(key);
+            let errors = label_key_errors(&key);
             let message = if OUTAGE_TAINTS.contains(&key.as_str()) {
                 format!(
                     "{key} is not allowed: a short outage would evict the pods that tolerate it in order to stay"
@@ -63,7 +61,7 @@ impl Register for Flags {
         let queue = registry.queue("taints", move |key: &ObjectKey| {
             pods.get(&key.0, &key.1).is_none()
         });
-        let keys = self.keys().cloned().collect();
+        let keys = self.keys().collect();
         let reconciler = Arc::new(Reconciler::new(context, InterceptorFinder::new(registry), keys));
         if self.keys().next().is_some() {
             watch_taints(registry, &reconciler, &queue);
@@ -126,6 +124,8 @@ fn node_if_limited(pod: &Pod) -> Option<Key> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
     use super::*;
 
     #[test]
@@ -137,8 +137,10 @@ mod tests {
             ("node.kubernetes.io/unreachable", Some("a short outage")),
             ("spot=true:NoExecute", Some("is not the key of a taint")),
         ] {
-            let notice_taints = vec!["first".to_owned(), key.to_owned()];
-            let error = Flags { notice_taints }
+            let flag = format!("--notice-taints=first,{key}");
+            let command = Flags::augment_args(clap::Command::new("test"));
+            let error = Flags::from_arg_matches(&command.get_matches_from(["test", &flag]))
+                .unwrap()
                 .validate()
                 .err()
                 .map(|error| error.to_string());
