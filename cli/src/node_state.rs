@@ -2,7 +2,7 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
-use drydock_machinery::node_release::{Mark, release, released_from};
+use drydock_drain::node_release::{Mark, release, released_from};
 use k8s_openapi::api::core::v1::Node;
 
 /// Whether a node is unschedulable.

@@ -13,16 +13,16 @@ use std::{fmt, slice};
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance;
-use drydock_machinery::anti_affinity::AntiAffinity;
-use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::anti_affinity::AntiAffinity;
 use crate::karpenter::node_pool;
 use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
 use crate::node_drain::deadlines::DrainDeadlines;
+use crate::placement::is_node_ready;
 use crate::surge::selects_one_node;
 
 /// How the status message begins for a pod that waits to leave last. It must not change: stored EvictionRequests contain it.

@@ -13,6 +13,8 @@
 //! - [`busy`], [`work`], [`wait_hooks`]: pods that ask to finish their work before they are evicted.
 //! - [`local_data`]: data on the node that an eviction would lose.
 //! - [`groups`]: pods of a `PodGroup` that must be evicted together.
+//! - [`placement`], [`anti_affinity`]: whether a pod can run on another node.
+//! - [`own_pods`]: whether a drain may evict one of Drydock's own pods.
 //!
 //! # EvictionRequests
 //!
@@ -43,6 +45,8 @@
 //! - [`plan`]: what a maintenance does with each pod, and in which order.
 //! - [`node_record`], [`nodes`], [`scale_down`]: Drydock's annotations and labels on a Node, including those that prevent its
 //!   removal.
+//! - [`node_conditions`], [`load_balancers`]: the conditions that maintenances set on a node, and its exclusion from load balancers.
+//! - [`node_release`]: the patch that takes a node back from its maintenances.
 //! - [`scheduling_gate`]: the scheduling gate that keeps DaemonSet pods off a drained node.
 //! - [`maintenance_nodes`]: which nodes a NodeMaintenance selects.
 //! - [`rollout`]: a NodeRollout's nodes, their order, and the checks that must pass before the next node starts.
@@ -64,6 +68,7 @@
 //! - [`trim`], [`packed`]: reducing the memory of the objects that the plugin lists.
 
 pub mod agent;
+pub mod anti_affinity;
 pub mod balance;
 pub mod budgets;
 pub mod busy;
@@ -78,18 +83,23 @@ pub mod interceptor_outcome;
 pub mod interceptors;
 pub mod karpenter;
 pub mod leaves_last;
+pub mod load_balancers;
 pub mod local_data;
 pub mod long_waits;
 pub mod maintenance_nodes;
 pub mod missing_nodes;
 pub mod names;
+pub mod node_conditions;
 pub mod node_criteria;
 pub mod node_drain;
 pub mod node_record;
+pub mod node_release;
 pub mod nodes;
 mod operators;
+pub mod own_pods;
 mod owner;
 pub mod packed;
+pub mod placement;
 pub mod plain_names;
 pub mod plan;
 pub mod pod_fields;

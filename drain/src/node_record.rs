@@ -1,7 +1,7 @@
 //! The Node annotation in which the controller records the state of the node's NodeMaintenances (*maintenances*). It is stored
 //! data: what earlier versions of Drydock have written must stay readable.
 //!
-//! [`drydock_machinery::node_release`] parses some of the record's fields on its own, because it must be able to return a node to
+//! [`crate::node_release`] parses some of the record's fields on its own, because it must be able to return a node to
 //! service even if the record is incomplete, and it cannot depend on this crate.
 
 use std::collections::BTreeMap;
@@ -172,7 +172,7 @@ pub fn uses_gate(node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drydock_machinery::node_release::{Mark, release};
+    use crate::node_release::{Mark, release};
     use serde_json::{from_value, json};
 
     use super::*;

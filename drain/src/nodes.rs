@@ -3,10 +3,11 @@
 use drydock_client::nodemaintenance::{
     EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL, NodeSelector,
 };
-use drydock_machinery::node_release::is_excluded;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
+
+use crate::load_balancers::is_excluded;
 
 /// The taint of a node that the Cluster Autoscaler is deleting. Its value is when the taint was added, in Unix seconds.
 pub const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";

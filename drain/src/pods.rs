@@ -12,7 +12,6 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT, PodType};
 use drydock_client::{evictionhook, noderollout};
-use drydock_machinery::placement::matches_taint;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -20,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use crate::busy::{DoNotEvict, can_finish};
 use crate::local_data::{VolumeContent, empty_dir_content};
 use crate::owner::ReplicaSetOwner;
+use crate::placement::matches_taint;
 use crate::scheduling_gate::has_opted_in;
 use crate::work::ContainerActivity;
 

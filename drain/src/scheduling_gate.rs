@@ -1,10 +1,11 @@
 //! The scheduling gate that keeps new DaemonSet pods off a drained node. Unlike a taint, it can be applied to one DaemonSet at a
 //! time.
 
-use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::{Affinity, NodeSelectorTerm, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
+
+use crate::own_pods::PART_OF;
 
 /// The name of the gate.
 pub const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";

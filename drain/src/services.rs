@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::Service;
+
+use crate::own_pods::PART_OF;
 
 type Labels = BTreeMap<String, String>;
 

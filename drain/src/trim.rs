@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec,
@@ -15,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::node_drain::cordon_fields;
+use crate::own_pods::PART_OF;
 
 /// The labels by which the scheduler keeps a volume's pods in its zone and region: each under its older name and its present one.
 pub(crate) const ZONE_LABELS: [[&str; 2]; 2] = [

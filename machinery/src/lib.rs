@@ -10,11 +10,6 @@
 //! - [`names`]: name syntax, and the names allowed for requesters and interceptors.
 //! - [`interceptors`]: the sources of a pod's interceptors, merged into one order.
 //! - [`selector`]: label, field and node selectors.
-//! - [`placement`]: whether a pod can run on another node.
-//! - [`anti_affinity`]: which nodes the required anti-affinity of a pod rules out.
-//! - [`own_pods`]: whether a drain may evict one of Drydock's own pods.
-//! - [`node_conditions`]: the conditions that maintenances set on a node.
-//! - [`node_release`]: the patch that takes a node back from its maintenances.
 //! - [`rollout`]: the windows, limit, gates and template of a NodeRollout.
 //! - [`expression`]: CEL conditions, compiled and evaluated under limits.
 //! - [`policy_expression`]: CEL of admission policies, as Kubernetes evaluates it.
@@ -23,7 +18,6 @@
 //! - [`token_bucket`]: rate limits.
 //! - [`clock`]: the current time as an argument.
 
-pub mod anti_affinity;
 pub mod apply;
 pub mod clock;
 pub mod codec;
@@ -34,12 +28,8 @@ pub mod expression;
 pub mod field_error;
 pub mod interceptors;
 pub mod names;
-pub mod node_conditions;
-pub mod node_release;
 pub mod object_meta;
-pub mod own_pods;
 pub mod patch;
-pub mod placement;
 pub mod policy_expression;
 pub mod rollout;
 pub mod schema;

@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath, quoted};
 
+/// The name of the `APIService` whose Service leads to our servers.
+pub const API_SERVICE: &str = "v1alpha3.coordination.k8s.io";
+
 /// The maximum length of a DNS label and of the name part of a label key, in bytes.
 const MAX_LABEL_BYTES: usize = 63;
 /// The maximum length of a DNS subdomain, and so of an object name, in bytes.

@@ -266,7 +266,7 @@ impl HostEvent {
             api_version: "apiregistration.k8s.io/v1".to_owned(),
             kind: "APIService".to_owned(),
             namespace: String::new(),
-            name: drydock_machinery::own_pods::API_SERVICE.to_owned(),
+            name: drydock_machinery::names::API_SERVICE.to_owned(),
             uid: String::new(),
             warning,
             reason: reason.to_owned(),

@@ -8,11 +8,12 @@ use std::time::Duration;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
+use drydock_drain::own_pods::PART_OF;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{DETACHED_KEY, SurgeMode};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
-use drydock_machinery::own_pods::{API_SERVICE, PART_OF};
+use drydock_machinery::names::API_SERVICE;
 use futures_util::future::join_all;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,

@@ -11,10 +11,10 @@ use drydock_drain::explain::{
 };
 use drydock_drain::hints::BEFORE_RELEASE;
 use drydock_drain::history::WorkloadRef;
+use drydock_drain::node_release::{Mark, release};
 use drydock_drain::plain_names;
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
-use drydock_machinery::node_release::{Mark, release};
 use futures_util::TryFutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -2,12 +2,13 @@
 //! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
+use drydock_drain::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_drain::preflight::ClusterFacts;
 use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
-use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use drydock_machinery::names::API_SERVICE;
 use drydock_machinery::selector::Selector;
 use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;

@@ -273,7 +273,7 @@ mod tests {
                     ("nodes", _) => json!({"items": [node]}),
                     ("pods", _) => json!({"items": (0..40).map(pod).collect::<Vec<_>>()}),
                     ("v1alpha3", _) => json!({"resources": [{"name": "evictionhooks"}]}),
-                    (drydock_machinery::own_pods::API_SERVICE, _) => json!({"spec": {"service": service}}),
+                    (drydock_machinery::names::API_SERVICE, _) => json!({"spec": {"service": service}}),
                     (name, None) => return (404, json!({"code": 404, "details": {"name": name}})),
                     _ => json!({"items": []}),
                 };

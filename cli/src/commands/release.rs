@@ -6,11 +6,11 @@
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
+use drydock_drain::node_conditions;
+use drydock_drain::node_release::{self, Mark, released_from};
 use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_drain::surge::{self, DETACHED_KEY, Detachment};
 use drydock_drain::{node_record, pod_fields, scale_down, scheduling_gate};
-use drydock_machinery::node_conditions;
-use drydock_machinery::node_release::{self, Mark, released_from};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;

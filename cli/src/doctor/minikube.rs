@@ -6,8 +6,8 @@
 //!
 //! [host-path]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/volume/hostpath/host_path.go
 
+use drydock_drain::placement;
 use drydock_drain::pod_fields;
-use drydock_machinery::placement;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use serde_json::json;

@@ -43,7 +43,7 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
-use drydock_machinery::own_pods::API_SERVICE;
+use drydock_machinery::names::API_SERVICE;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};

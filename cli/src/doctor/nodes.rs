@@ -9,9 +9,9 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_drain::hints::hint;
 use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_record::is_under_maintenance;
+use drydock_drain::node_release::{Mark, release};
 use drydock_drain::rollout::is_complete;
 use drydock_drain::{pod_fields, surge};
-use drydock_machinery::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Checks that the user and Drydock's components have the RBAC permissions that they need.
 
-use drydock_machinery::own_pods::API_SERVICE;
+use drydock_machinery::names::API_SERVICE;
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};

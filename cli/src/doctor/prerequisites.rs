@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use drydock_drain::node_drain::is_being_drained;
-use drydock_machinery::placement::is_node_ready;
+use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt as _;

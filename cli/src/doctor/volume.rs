@@ -2,8 +2,8 @@
 //! volume. A claim is a `PersistentVolumeClaim`.
 
 use drydock_client::nodemaintenance::NodeSelector;
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::pod_fields;
-use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;

@@ -1,7 +1,7 @@
 //! Checks that the pods of each of Drydock's components run, and finds the cause if they do not.
 
 use drydock_drain::pod_fields;
-use drydock_machinery::{node_release, placement};
+use drydock_drain::{node_release, placement};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::pods::{is_on_unready_node, runs};

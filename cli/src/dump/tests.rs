@@ -508,7 +508,7 @@ async fn only_the_lease_of_drydocks_own_controller_sets_the_time_of_a_dump() {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}, "status": {"phase": "Running"}})
     };
     let service = json!({
-        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": drydock_machinery::own_pods::API_SERVICE},
+        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": drydock_machinery::names::API_SERVICE},
         "spec": {"service": {"namespace": "ops", "name": "server"}, "groupPriorityMinimum": 1, "versionPriority": 1},
     });
     for (mut objects, minute) in [

@@ -19,7 +19,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use drydock_drain::node_criteria::NodeCriteria;
-use drydock_machinery::placement::is_node_ready;
+use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 

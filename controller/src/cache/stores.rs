@@ -17,13 +17,13 @@ use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_A
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_ANNOTATION_PREFIX};
 use drydock_drain::agent::Agent;
+use drydock_drain::node_conditions;
 use drydock_drain::node_drain::{cordon_fields, preemption_condition};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
+use drydock_drain::own_pods::PART_OF;
+pub use drydock_drain::placement::is_node_ready as is_ready;
 use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_drain::scale_down;
-use drydock_machinery::node_conditions;
-use drydock_machinery::own_pods::PART_OF;
-pub use drydock_machinery::placement::is_node_ready as is_ready;
 use k8s_openapi::api::core::v1::{
     Namespace, Node, NodeCondition, NodeSpec, NodeStatus, Service, ServiceSpec,
 };

@@ -21,8 +21,8 @@ use drydock_drain::leaves_last::{
     DelayReason, DelayedNeighbor, LeavesLast, NodePin, has_required_affinity, stays_for,
 };
 use drydock_drain::node_drain::deadlines;
+use drydock_drain::own_pods::PART_OF;
 use drydock_drain::pods::workload;
-use drydock_machinery::own_pods::PART_OF;
 use jiff::Timestamp;
 use tokio::time::Instant;
 

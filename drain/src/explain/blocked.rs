@@ -7,7 +7,6 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::nodemaintenance::RESTORED;
 use drydock_client::reason::Reason;
-use drydock_machinery::placement::is_node_ready;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -15,6 +14,7 @@ use super::hook_failure::blocked_since;
 use super::{Facts, PodEvictionState, blocker, order};
 use crate::budgets::{self, EvictionHealth};
 use crate::hints::CONTROLLER_DOWN;
+use crate::placement::is_node_ready;
 use crate::pod_fields;
 use crate::times::timestamp;
 

@@ -2,7 +2,6 @@
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
-use drydock_machinery::placement::{Pinned, Placement, Volumes};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
 use super::{Facts, no_surge};
 use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::hints::DOCTOR;
+use crate::placement::{Pinned, Placement, Volumes};
 use crate::surge::{self, Detachment};
 use crate::workloads::owner;
 use crate::{operators, pod_fields, pods, readiness, shell};

@@ -2,13 +2,13 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
 use drydock_client::reason::Reason;
-use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;
 use super::steps::LONG_WAIT;
 use crate::checks::Check;
 use crate::hooks::ExpressionBudget;
+use crate::own_pods::PART_OF;
 use crate::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Protection};
 use crate::pods::{self, PodProfile};
 use crate::{agent, pod_fields, wait_hooks};

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -11,6 +10,7 @@ use super::disruptions::PdbIndex;
 use super::facts::ClusterFacts;
 use super::index::namespace;
 use super::pod_summary::PodSummary;
+use crate::placement::claims;
 use crate::{budgets, operators, pods};
 
 /// The namespace, kind and name of an owner.

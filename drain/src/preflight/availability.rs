@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -18,6 +17,7 @@ use super::surge_outcome::SurgeOutcome;
 use super::webhooks;
 use crate::checks::Check;
 use crate::names::truncated;
+use crate::placement::claims;
 use crate::surge::NoSurgeReason;
 use crate::{budgets, operators, pods};
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use drydock_machinery::placement::Volumes;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 
 use super::counted::RunningPods;
@@ -14,6 +13,7 @@ use super::node_equivalence::{NodeEquivalence, is_schedulable, name};
 use super::node_groups::RequestsKey;
 use super::pod_summary::PodSummary;
 use super::resources::{Amounts, HOST_PORT, ONE, amounts, merge};
+use crate::placement::Volumes;
 use crate::pod_fields;
 
 /// A node that is ready and not cordoned, with its free resources.

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec};
 
 use super::cluster::IndexedCluster;
@@ -16,6 +15,7 @@ use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
 use super::serving::key;
 use crate::checks::Check;
+use crate::placement::claims;
 use crate::trim::ZONE_LABELS;
 
 impl Doubt {

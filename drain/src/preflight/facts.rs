@@ -9,7 +9,6 @@ use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, STATEFUL_SET_INTERCEPTOR};
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_machinery::names::AllowedNames;
-use drydock_machinery::placement::Volumes;
 use k8s_openapi::api::admissionregistration::v1::RuleWithOperations;
 use k8s_openapi::api::core::v1::{
     LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota, Service,
@@ -21,6 +20,7 @@ use serde::Deserialize;
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::{PackedPod, PodSummary};
 use crate::interceptors::{self, DeclaredInterceptors, RuleSource};
+use crate::placement::Volumes;
 use crate::surge::{self, Deployment, NoSurgeReason, SurgeMode, SurgeOptIn};
 use crate::workloads::Workloads;
 use crate::{agent, operators, pod_fields, pods, role};

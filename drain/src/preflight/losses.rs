@@ -3,7 +3,6 @@
 //! A *task* is a pod that runs to completion. A *hook* is an EvictionHook. A *surge* starts the replacement before the eviction.
 
 use drydock_client::nodemaintenance::PodType;
-use drydock_machinery::placement::claims;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -17,6 +16,7 @@ use crate::busy::NOT_WAITING;
 use crate::checks::Check;
 use crate::local_data::{VolumeContent, empty_dir_content, written_claims, written_host_path};
 use crate::names::{sanitized, truncated};
+use crate::placement::claims;
 use crate::plan::{self, CompletionWait, DrainRules};
 use crate::pods::{self, PodProfile};
 use crate::{operators, pod_fields, times};

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -22,6 +21,7 @@ use super::serving::{served_by, serving_workload};
 use super::walk::PlanWalk;
 use crate::checks::Check;
 use crate::names::truncated;
+use crate::placement::claims;
 use crate::{budgets, operators, pod_fields};
 
 const MOVE_FIRST: &str =

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use drydock_machinery::anti_affinity::AntiAffinity;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::counted::RunningPods;
 use super::index::SelectorIndex;
 use super::pod_summary::{PodSummary, anti_affinity_terms};
+use crate::anti_affinity::AntiAffinity;
 use crate::leaves_last::affinity_terms;
 use crate::{pod_fields, pods};
 

@@ -7,7 +7,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
-use drydock_machinery::placement::{Volumes, claims, is_node_ready};
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, Taint};
 
 use super::index::pairs;
@@ -15,6 +14,7 @@ use super::memo::LruMemo;
 use super::node_groups::NodeGroups;
 use crate::leaves_last::nodes_of;
 use crate::node_criteria::NodeCriteria;
+use crate::placement::{Volumes, claims, is_node_ready};
 
 pub(super) fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()

@@ -1,9 +1,6 @@
 //! Findings about the nodes to drain, about Drydock's controller, and about Drydock's own pods on those nodes.
 
 use drydock_client::nodemaintenance::{RELEASED, RESTORED};
-use drydock_machinery::node_release::{Mark, release};
-use drydock_machinery::own_pods::{Verdict, verdict};
-use drydock_machinery::placement::{Pinned, Placement};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::facts::ClusterFacts;
@@ -11,6 +8,9 @@ use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use crate::checks::Check;
 use crate::hints::{DOCTOR, REBOOT, hint};
+use crate::node_release::{Mark, release};
+use crate::own_pods::{Verdict, verdict};
+use crate::placement::{Pinned, Placement};
 use crate::shell::quoted;
 
 /// The finding for a pod that Drydock itself needs: whether the drain evicts that pod last, or leaves it on the node.

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_machinery::anti_affinity::AntiAffinity;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
@@ -21,6 +20,7 @@ use super::report::Severity::{Blocks, Notes, Warns};
 use super::resources::{HOST_PORT, requests};
 use super::serving::{served_by, serving_workload};
 use super::walk::PlanWalk;
+use crate::anti_affinity::AntiAffinity;
 use crate::checks::Check;
 use crate::node_drain::upgrader_of;
 use crate::{pod_fields, surge};

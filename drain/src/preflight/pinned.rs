@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 
 use drydock_client::evictionhook::EvictionHookSpec;
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::cluster::IndexedCluster;
@@ -22,6 +21,7 @@ use crate::leaves_last::{
     node_criteria, nodes_of, stays_for,
 };
 use crate::node_criteria::NodeCriteria;
+use crate::placement::claims;
 use crate::pod_fields;
 use crate::pods::workload;
 

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use drydock_machinery::placement::claims;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -13,6 +12,7 @@ use super::parsed_pod::ParsedPod;
 use super::resources::{Amounts, priority, requests};
 use crate::budgets::EvictionHealth;
 use crate::packed::{PackedText, TextPacker};
+use crate::placement::claims;
 use crate::pods::{MIRROR_ANNOTATION, NO_LABELS};
 use crate::readiness::stuck_after;
 use crate::scheduling_gate::GATE;

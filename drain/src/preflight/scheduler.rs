@@ -7,8 +7,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use drydock_machinery::anti_affinity::AntiAffinity;
-use drydock_machinery::placement::{Pinned, Placement, claims};
 use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -23,7 +21,9 @@ use super::pod_summary::PodSummary;
 use super::pools::{NEW_NODE, next_of_pool, spare};
 use super::resources::{Amounts, priority, requests};
 use super::scope::{ContendedResources, SchedulingOrder, SimulatedDrain};
+use crate::anti_affinity::AntiAffinity;
 use crate::node_criteria::NodeCriteria;
+use crate::placement::{Pinned, Placement, claims};
 use crate::surge::{ClusterLayout, Constraints, SchedulingObstacle, Topology, selects_one_node};
 use crate::{pod_fields, pods};
 

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::availability::SimulatedEviction;
@@ -18,6 +17,7 @@ use super::report::Severity::Warns;
 use super::serving::serving_workload;
 use crate::checks::Check;
 use crate::names::truncated;
+use crate::placement::claims;
 use crate::{budgets, pod_fields, shell};
 
 const REMEDY: &str = "Give each replica a claim of its own, or use a ReadWriteMany volume. Otherwise let all of these pods be \

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -22,6 +21,7 @@ use super::scheduler::ReplacementScheduler;
 use super::scope::SimulatedDrain;
 use crate::checks::Check;
 use crate::interceptors::DeclaredInterceptors;
+use crate::placement::is_node_ready;
 use crate::surge::{
     self, ABORT_AFTER, Deployment, DoubleCount, FullTimeoutReason, InvalidAnnotation, NoSurgeReason,
     PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode, SurgeOptIn,

@@ -1,6 +1,5 @@
 //! Findings about what keeps an evicted pod in `Terminating`: a node that is not ready, finalizers, or a long grace period.
 
-use drydock_machinery::placement::is_node_ready;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
@@ -8,6 +7,7 @@ use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
 use super::scope::SimulatedDrain;
 use crate::checks::Check;
+use crate::placement::is_node_ready;
 use crate::{pod_fields, pods, shell, times};
 
 /// A grace period above this many seconds is worth a warning.

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use drydock_client::evictionrequest::STATEFUL_SET_INTERCEPTOR;
 use drydock_client::nodemaintenance::PodType;
-use drydock_machinery::placement::Placement;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::availability::{self, SimulatedEviction};
@@ -24,6 +23,7 @@ use super::simulation::{EvictionResult, Simulation};
 use crate::checks::Check;
 use crate::explain::why_it_stays;
 use crate::interceptors::DeclaredInterceptors;
+use crate::placement::Placement;
 use crate::plan::{PodTreatment, Protection};
 use crate::pod_fields;
 use crate::pods::{self, PodProfile};

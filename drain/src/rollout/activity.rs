@@ -7,11 +7,11 @@ use std::fmt;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, UID_LABEL};
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
 use super::state::{entries, holds_slot, name_of, node_to_verify};
 use crate::maintenance_nodes::MaintenanceNodes;
+use crate::placement::is_node_ready;
 
 /// Why a node counts against `maxUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_machinery::placement::{Placement, claims, node_name};
 use k8s_openapi::api::core::v1::Pod;
+
+use crate::placement::{Placement, claims, node_name};
 
 /// The nodes that a NodeRollout ("rollout") treats specially, because Drydock's own pods run there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_machinery::anti_affinity::AntiAffinity;
-use drydock_machinery::placement::{Placement, Volumes, is_node_ready};
 use k8s_openapi::api::core::v1::{
     Affinity, Node, NodeAffinity, Pod, PodAffinityTerm, PodSpec, Toleration, TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
+use crate::anti_affinity::AntiAffinity;
 use crate::node_criteria::NodeCriteria;
+use crate::placement::{Placement, Volumes, is_node_ready};
 use crate::pod_fields::host_ports;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";

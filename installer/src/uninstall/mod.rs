@@ -10,10 +10,10 @@ mod pods;
 mod steps;
 mod store;
 
+use drydock_drain::node_conditions;
+use drydock_drain::node_release::Mark;
 use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_machinery::clock::{Clock, SystemClock};
-use drydock_machinery::node_conditions;
-use drydock_machinery::node_release::Mark;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;

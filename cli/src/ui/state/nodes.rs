@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::node_record::{NodeRecord, record};
-use drydock_machinery::placement::is_node_ready;
+use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;

@@ -13,8 +13,8 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
+use drydock_drain::node_release::released_from;
 use drydock_drain::taints;
-use drydock_machinery::node_release::released_from;
 use k8s_openapi::api::core::v1::Node;
 
 use super::snapshot::Suspension;

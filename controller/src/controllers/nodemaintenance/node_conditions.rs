@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_connect::objects::Api;
-use drydock_machinery::node_conditions::{
+use drydock_drain::node_conditions::{
     DRAIN_IN_PROGRESS, DRAINED, MAINTENANCE_IN_PROGRESS, MAINTENANCE_PLANNED, REASON, find, is_ours, removal,
 };
 use jiff::Timestamp;

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
+use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::node_release::released_from;
 use drydock_drain::nodes::AUTOSCALER_TAINT;
-use drydock_machinery::node_release::{exclusion_changes, is_excluded, released_from};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 

@@ -3,10 +3,10 @@
 //! A *request* is a pod's EvictionRequest. A *notice* is the time for which the pod tolerates the taint.
 
 use drydock_client::evictionrequest::{EvictionRequest, TAINT_REQUESTER};
+use drydock_drain::placement::matches_taint;
 use drydock_drain::request_labels::TAINTS_MANAGER;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_drain::taints::{TAINT_ANNOTATION, no_execute};
-use drydock_machinery::placement::matches_taint;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 

@@ -3,9 +3,9 @@
 //! `rollout start --exec`. The rollout's field `until` says when an external action is over.
 
 use drydock_client::noderollout::{ActionResult, FAILED_ANNOTATION, NodeReason, Phase, Timeouts, Until};
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::reboots;
 use drydock_drain::rollout::{ExecState, has_failed_before, is_deleting, until};
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 

@@ -9,9 +9,9 @@ use drydock_client::noderollout::{
     REBOOT_ANNOTATION, RolloutNode, Until,
 };
 use drydock_drain::nodes::is_cordoned;
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::{ExecState, RolloutPool, has_failed_before, node_to_verify, until, uses_exec};
 use drydock_machinery::excerpt::cut;
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 

@@ -8,10 +8,10 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::{
     ExecState, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, node_to_verify, until,
 };
-use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
 use super::attempt::NodeAttempt;

@@ -9,9 +9,9 @@
 //! before it has begun.
 
 use drydock_client::noderollout::{Cause, JobAction, NodeReason, Phase};
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::is_deleting;
 use drydock_drain::rollout::legacy_messages::HAS_NO_POD;
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 

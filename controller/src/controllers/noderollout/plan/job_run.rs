@@ -2,8 +2,8 @@
 //! start another.
 
 use drydock_client::noderollout::{Phase, RolloutNode};
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::PodProgress;
-use drydock_machinery::placement::is_node_ready;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;

@@ -4,11 +4,11 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
+use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, entries, has_had_action, holds_slot, is_control_plane, is_deleting, node_to_verify,
     until,
 };
-use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::{NodeAttempt, Step};

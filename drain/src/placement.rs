@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{self, DRAIN_TAINT};
+use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::anti_affinity::AntiAffinity;
-use crate::selector::NodeMatcher;
 
 /// The taint that stands for a cordon.
 pub const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";

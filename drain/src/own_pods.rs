@@ -6,8 +6,6 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::placement::{Pinned, Placement, is_node_ready, label, node_name};
 
-/// The `APIService` whose Service leads to the servers.
-pub const API_SERVICE: &str = "v1alpha3.coordination.k8s.io";
 /// The label of Drydock's pods. It counts in Drydock's namespace only.
 pub const PART_OF: (&str, &str) = ("app.kubernetes.io/part-of", "drydock");
 /// The namespace of cluster DNS.

@@ -1,21 +1,13 @@
 //! The patch that takes a node back from its maintenances. It needs the host's API only.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use drydock_client::nodemaintenance::{
-    DRAIN_TAINT, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL, RELEASED_ANNOTATION,
-    STATUS_ANNOTATION,
-};
+use drydock_client::nodemaintenance::{DRAIN_TAINT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION};
 use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// The value with which a maintenance sets [`EXCLUDE_FROM_LOAD_BALANCERS_LABEL`]. Calico honors no other.
-///
-/// Others use it too, so only [`is_excluded`] tells whose the label is.
-pub const EXCLUSION_VALUE: &str = "true";
-/// The value that release 0.2 used, without [`EXCLUDED_LABEL`].
-const FORMER_EXCLUSION_VALUE: &str = "drydock";
+use crate::load_balancers::exclusion_changes;
 
 /// What happens to the mark that keeps maintenances from taking the node again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,39 +49,10 @@ fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
-fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata.labels.as_ref()?.get(key).map(String::as_str)
-}
-
 /// The maintenances that the node was released from by force: UIDs, or names where the record had no UID.
 pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
     let mark = annotation(node, RELEASED_ANNOTATION).unwrap_or_default();
     mark.split(',').filter(|one| !one.is_empty())
-}
-
-/// Whether a maintenance has excluded the node from load balancers.
-///
-/// A second label says so, since people remove the node's record, and the exclusion must end then too.
-#[must_use]
-pub fn is_excluded(node: &Node) -> bool {
-    match label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL) {
-        Some(EXCLUSION_VALUE) => label(node, EXCLUDED_LABEL).is_some(),
-        value => value == Some(FORMER_EXCLUSION_VALUE),
-    }
-}
-
-/// The labels to set, or to remove for `None`, so that the node is excluded from load balancers or is not. An exclusion by
-/// somebody else stays as it is.
-#[must_use]
-pub fn exclusion_changes(node: &Node, excludes: bool) -> BTreeMap<&'static str, Option<&'static str>> {
-    let is_foreign = label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL).is_some() && !is_excluded(node);
-    let value = (excludes && !is_foreign).then_some(EXCLUSION_VALUE);
-    let mut changes = BTreeMap::from([(EXCLUDED_LABEL, value)]);
-    if !is_foreign {
-        changes.insert(EXCLUDE_FROM_LOAD_BALANCERS_LABEL, value);
-    }
-    changes.retain(|key, value| label(node, key) != *value);
-    changes
 }
 
 /// Removes the record, Drydock's labels and the drain taint. `None` if there is nothing to remove.
@@ -99,7 +62,12 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let (ours, others): (Vec<_>, Vec<_>) = taints.partition(|taint| taint.key == DRAIN_TAINT);
     let mut labels = exclusion_changes(node, false);
-    let is_labeled = label(node, HELD_LABEL).is_some() || !labels.is_empty();
+    let is_labeled = node
+        .metadata
+        .labels
+        .iter()
+        .any(|all| all.contains_key(HELD_LABEL))
+        || !labels.is_empty();
     let unmarks = mark == Mark::Remove && annotation(node, RELEASED_ANNOTATION).is_some();
     if text.is_none() && ours.is_empty() && !is_labeled && !unmarks {
         return None;
@@ -149,6 +117,10 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL};
+
     use super::*;
 
     fn node(record: &str) -> Node {

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
-
-use crate::selector::Selector;
 
 /// Every namespace has this label, with its name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
