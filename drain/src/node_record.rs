@@ -1,14 +1,12 @@
 //! The Node annotation in which the controller records the state of the node's NodeMaintenances (*maintenances*). It is stored
 //! data: what earlier versions of Drydock have written must stay readable.
-//!
-//! [`crate::node_release`] parses some of the record's fields on its own, because it must be able to return a node to
-//! service even if the record is incomplete, and it cannot depend on this crate.
 
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{DrainPlanEntry, STATUS_ANNOTATION, Stage};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::{DRAINED_MESSAGE, PlanPosition};
@@ -151,6 +149,32 @@ impl RecordedMaintenance {
 /// The record of the node. An annotation that cannot be parsed counts as absent.
 #[must_use]
 pub fn record(node: &Node) -> Option<NodeRecord> {
+    parse(node)
+}
+
+/// The part of a [`NodeRecord`] that a release needs. A person must be able to return a node to service even if the rest of its
+/// record is incomplete or invalid.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Cordon {
+    pub(crate) maintenances: Vec<CordonOwner>,
+    /// `None` if the record does not say.
+    pub(crate) was_unschedulable: Option<bool>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct CordonOwner {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+}
+
+/// What the node's record says about its cordon; nothing if even that part cannot be read.
+pub(crate) fn cordon(node: &Node) -> Cordon {
+    parse(node).unwrap_or_default()
+}
+
+fn parse<T: DeserializeOwned>(node: &Node) -> Option<T> {
     let text = node.metadata.annotations.as_ref()?.get(STATUS_ANNOTATION)?;
     serde_json::from_str(text).ok()
 }
@@ -172,8 +196,6 @@ pub fn uses_gate(node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::node_release::{Mark, release};
-    use serde_json::{from_value, json};
 
     use super::*;
 
@@ -191,25 +213,5 @@ mod tests {
         assert_eq!(record.draining().map(|one| one.name.as_str()), Some("b"));
         record.vanished = vec!["b".to_owned()];
         assert_eq!(record.draining(), None);
-    }
-
-    #[test]
-    fn a_release_reads_what_the_controller_has_recorded() {
-        let record = NodeRecord {
-            maintenances: vec![RecordedMaintenance {
-                name: "kernel".to_owned(),
-                uid: "kernel-uid".to_owned(),
-                stage: Stage::Drain,
-            }],
-            ..NodeRecord::default()
-        };
-        let annotations = json!({STATUS_ANNOTATION: json!(record).to_string()});
-        let node = json!({"metadata": {"annotations": annotations}, "spec": {"unschedulable": true}});
-        let released = release(&from_value(node).unwrap(), Mark::Set).unwrap();
-        assert_eq!(
-            (released.maintenances, released.uncordons),
-            (vec!["kernel".to_owned()], true)
-        );
-        assert!(released.patch.to_string().contains("kernel-uid"));
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{DRAIN_TAINT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION};
 use k8s_openapi::api::core::v1::Node;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::load_balancers::exclusion_changes;
+use crate::node_record::{cordon, is_under_maintenance};
 
 /// What happens to the mark that keeps maintenances from taking the node again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,20 +31,6 @@ pub struct Release {
     pub uncordons: bool,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Record {
-    maintenances: Vec<Holder>,
-    was_unschedulable: Option<bool>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Holder {
-    name: String,
-    uid: String,
-}
-
 fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
@@ -58,7 +44,6 @@ pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
 /// Removes the record, Drydock's labels and the drain taint. `None` if there is nothing to remove.
 #[must_use]
 pub fn release(node: &Node, mark: Mark) -> Option<Release> {
-    let text = annotation(node, STATUS_ANNOTATION);
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let (ours, others): (Vec<_>, Vec<_>) = taints.partition(|taint| taint.key == DRAIN_TAINT);
     let mut labels = exclusion_changes(node, false);
@@ -69,12 +54,10 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
         .any(|all| all.contains_key(HELD_LABEL))
         || !labels.is_empty();
     let unmarks = mark == Mark::Remove && annotation(node, RELEASED_ANNOTATION).is_some();
-    if text.is_none() && ours.is_empty() && !is_labeled && !unmarks {
+    if !is_under_maintenance(node) && ours.is_empty() && !is_labeled && !unmarks {
         return None;
     }
-    let record: Record = text
-        .and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default();
+    let record = cordon(node);
     let mut annotations = Map::from_iter([(STATUS_ANNOTATION.to_owned(), Value::Null)]);
     if unmarks {
         annotations.insert(RELEASED_ANNOTATION.to_owned(), Value::Null);
@@ -119,9 +102,10 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL};
+    use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, Stage};
 
     use super::*;
+    use crate::node_record::{NodeRecord, RecordedMaintenance};
 
     fn node(record: &str) -> Node {
         serde_json::from_value(json!({
@@ -198,5 +182,25 @@ mod tests {
         assert_eq!(mark(Mark::Set), Some(json!("b,u0,u1")));
         assert_eq!(mark(Mark::Remove), Some(Value::Null));
         assert_eq!(mark(Mark::Keep), None);
+    }
+
+    #[test]
+    fn a_release_reads_what_the_controller_has_recorded() {
+        let record = NodeRecord {
+            maintenances: vec![RecordedMaintenance {
+                name: "kernel".to_owned(),
+                uid: "kernel-uid".to_owned(),
+                stage: Stage::Drain,
+            }],
+            ..NodeRecord::default()
+        };
+        let annotations = json!({STATUS_ANNOTATION: json!(record).to_string()});
+        let node = json!({"metadata": {"annotations": annotations}, "spec": {"unschedulable": true}});
+        let released = release(&serde_json::from_value(node).unwrap(), Mark::Set).unwrap();
+        assert_eq!(
+            (released.maintenances, released.uncordons),
+            (vec!["kernel".to_owned()], true)
+        );
+        assert!(released.patch.to_string().contains("kernel-uid"));
     }
 }
