@@ -4,6 +4,7 @@
 
 use drydock_drain::history::StoreLoss;
 use drydock_drain::node_record::record;
+use drydock_drain::nodes::is_cordoned;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;
@@ -59,6 +60,5 @@ pub(crate) fn data_loss_warnings<'a>(
 ///
 /// Comparing the lists of nodes and maintenances instead would wrongly flag a maintenance that has just been created.
 fn stays_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-        && record(node).is_some_and(|record| !record.vanished.is_empty())
+    is_cordoned(node) && record(node).is_some_and(|record| !record.vanished.is_empty())
 }

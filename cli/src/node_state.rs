@@ -3,12 +3,8 @@
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_release::{Mark, release, released_from};
+pub(crate) use drydock_drain::nodes::is_cordoned;
 use k8s_openapi::api::core::v1::Node;
-
-/// Whether a node is unschedulable.
-pub(crate) fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-}
 
 /// The names of the maintenances that the controller has recorded in the node's annotation.
 pub(crate) fn recorded_maintenances(node: &Node) -> Vec<String> {

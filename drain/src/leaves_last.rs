@@ -22,6 +22,7 @@ use crate::karpenter::node_pool;
 use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
 use crate::node_drain::deadlines::DrainDeadlines;
+use crate::nodes::is_cordoned;
 use crate::placement::is_node_ready;
 use crate::surge::selects_one_node;
 
@@ -71,9 +72,7 @@ impl NodePin {
         let labels = || template.node_selector.iter().flatten();
         // Rule out cordoned and unready nodes only if a volume limits where the pod can run. If they were always ruled out,
         // draining a whole node pool would make every last replica that selects the pool look pinned, and delay its eviction.
-        let is_schedulable = |node: &Node| {
-            is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
-        };
+        let is_schedulable = |node: &Node| is_node_ready(node) && !is_cordoned(node);
         let fits = |node: &Node| {
             labels().all(|(key, value)| label(node, key) == Some(value))
                 && filters.iter().all(|one| one(node))

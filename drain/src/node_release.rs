@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::load_balancers::exclusion_changes;
 use crate::node_record::{cordon, is_under_maintenance};
+use crate::nodes::is_cordoned;
 
 /// What happens to the mark that keeps maintenances from taking the node again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,8 +75,7 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
         let ids: Vec<&str> = ids.into_iter().collect();
         annotations.insert(RELEASED_ANNOTATION.to_owned(), json!(ids.join(",")));
     }
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    let uncordons = is_cordoned && record.was_unschedulable == Some(false);
+    let uncordons = is_cordoned(node) && record.was_unschedulable == Some(false);
     let mut spec = Map::new();
     if uncordons {
         spec.insert("unschedulable".to_owned(), Value::Null);

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, Pod, Tain
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::anti_affinity::AntiAffinity;
+use crate::nodes::is_cordoned;
 
 /// The taint that stands for a cordon.
 pub const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
@@ -76,7 +77,7 @@ impl<'a> Placement<'a> {
         }
         let mut cause = Pinned::NoNode;
         for (&name, node) in &self.nodes {
-            let is_closed = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+            let is_closed = is_cordoned(node)
                 || taints(node).any(|taint| taint.key == DRAIN_TAINT)
                 || node_name(pod) == Some(name)
                 || self.closing.contains(name);

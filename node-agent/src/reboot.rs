@@ -7,6 +7,7 @@ use std::time::Duration;
 use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED_ANNOTATION, Stage};
 use drydock_client::noderollout::{NAME_LABEL, NodeRollout, Phase, REBOOT_ANNOTATION, UID_LABEL};
 use drydock_connect::objects::Api;
+use drydock_drain::nodes::is_cordoned;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Node;
@@ -186,7 +187,7 @@ fn verify(
         child.spec.stage == Stage::Drain && child.metadata.deletion_timestamp.is_none(),
         "the maintenance has ended",
     )?;
-    let is_cordoned = node.spec.iter().any(|spec| spec.unschedulable == Some(true));
+    let is_cordoned = is_cordoned(node);
     let uid = child.uid().unwrap_or_default();
     require(
         is_cordoned && Record::of(node).is_some_and(|record| record.is_drained_by(&uid)),

@@ -24,6 +24,7 @@ use drydock_drain::agent;
 use drydock_drain::hints::hint;
 use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_record;
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pod_fields;
 use drydock_drain::pods::{PodProfile, is_daemon_set_pod};
@@ -261,7 +262,7 @@ impl DrainSnapshot {
                         .filter(|pod| pod.metadata.deletion_timestamp.is_some())
                         .count(),
                     left_alone: on_node().count() - left,
-                    is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
+                    is_cordoned: is_cordoned(node),
                     message: reported
                         .map(|status| status.drain_message.clone())
                         .unwrap_or_default(),

@@ -19,18 +19,18 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use drydock_drain::node_criteria::NodeCriteria;
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::node_state::is_unschedulable;
 use crate::runtime::store_view::View;
 
 /// For how many sets of label keys the groups are cached. Rebuilding a dropped grouping costs a pass over the nodes.
 const MAX_GROUPINGS: usize = 32;
 
 pub(super) fn is_schedulable(node: &Node) -> bool {
-    is_node_ready(node) && !is_unschedulable(node)
+    is_node_ready(node) && !is_cordoned(node)
 }
 
 pub(super) fn name(node: &Node) -> &str {
@@ -178,7 +178,7 @@ impl Grouping {
                 .collect::<Vec<_>>()
         });
         self.hasher
-            .hash_one((labels.collect::<Vec<_>>(), taints, is_unschedulable(node)))
+            .hash_one((labels.collect::<Vec<_>>(), taints, is_cordoned(node)))
     }
 }
 

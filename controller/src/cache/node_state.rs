@@ -9,6 +9,7 @@ use drydock_client::nodemaintenance::{
 };
 use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
 pub use drydock_drain::node_record::{NodeRecord, RecordedMaintenance, is_under_maintenance, record};
+use drydock_drain::nodes::is_cordoned;
 pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
 use drydock_drain::scale_down::ScaleDownProtector;
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -63,12 +64,6 @@ pub(crate) fn vanished_message(names: &[String]) -> String {
     )
 }
 
-/// Whether the node is cordoned.
-#[must_use]
-pub fn is_unschedulable(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-}
-
 /// Whether the node has the drain taint.
 #[must_use]
 pub fn is_tainted(node: &Node) -> bool {
@@ -89,7 +84,7 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
     };
     let is_undone = match record(node) {
         None => *is_restored,
-        Some(before) => !is_unschedulable(node) || before == *after,
+        Some(before) => !is_cordoned(node) || before == *after,
     };
     is_undone.then_some(after)
 }

@@ -20,6 +20,7 @@ use drydock_drain::busy::DoNotEvict;
 use drydock_drain::hooks::{self, HookEvaluation, WaitState, slots};
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::{self, deadlines};
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::surge::{CAPACITY_WAIT, DEFAULT_TIMEOUT, Detachment};
 use drydock_drain::{plan, pods};
 use jiff::{SignedDuration, Timestamp};
@@ -250,7 +251,7 @@ fn new_do_not_evict(
         // If Karpenter is the only drainer, count the annotation as new, since Karpenter does not try to evict an annotated pod.
         // Karpenter does not cordon, so a cordon shows a second drainer. That drainer may have tried to evict an annotated pod,
         // and must not be blocked for ever.
-        let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
+        let drains_alone = request.spec.requesters.len() == 1 && !is_cordoned(&node);
         let counts = is_karpenters && (is_since_surge || drains_alone) && deadlines::is_for_drain(request);
         return pod
             .do_not_evict_by(DoNotEvict::for_karpenter)

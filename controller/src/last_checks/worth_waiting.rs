@@ -10,10 +10,10 @@ use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::slots;
 use drydock_drain::node_drain::{Attempts, is_being_drained, is_cordoned_or_tainted_after};
+use drydock_drain::nodes::is_cordoned;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
-use crate::cache::node_state::is_unschedulable;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
@@ -128,7 +128,7 @@ pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> boo
 pub(crate) fn was_scheduled_despite_cordon(pod: &Pod, node: &Node) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
     let created = created.and_then(|time| time.0.checked_add(CORDON_TIME_SLACK).ok());
-    pod.comes_back().is_some() && is_unschedulable(node) && !is_cordoned_or_tainted_after(node, created)
+    pod.comes_back().is_some() && is_cordoned(node) && !is_cordoned_or_tainted_after(node, created)
 }
 
 /// Whether the drain of this pod's node has begun, judging by the pod's own EvictionRequest and by the eviction attempts that

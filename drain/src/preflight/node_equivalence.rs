@@ -14,6 +14,7 @@ use super::memo::LruMemo;
 use super::node_groups::NodeGroups;
 use crate::leaves_last::nodes_of;
 use crate::node_criteria::NodeCriteria;
+use crate::nodes::is_cordoned;
 use crate::placement::{Volumes, claims, is_node_ready};
 
 pub(super) fn name(node: &Node) -> &str {
@@ -22,7 +23,7 @@ pub(super) fn name(node: &Node) -> &str {
 
 /// Whether the node is ready and not cordoned.
 pub(super) fn is_schedulable(node: &Node) -> bool {
-    is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
+    is_node_ready(node) && !is_cordoned(node)
 }
 
 fn taints(node: &Node) -> impl Iterator<Item = &Taint> {

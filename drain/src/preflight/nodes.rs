@@ -9,6 +9,7 @@ use super::report::Severity::{Blocks, Notes, Warns};
 use crate::checks::Check;
 use crate::hints::{DOCTOR, REBOOT, hint};
 use crate::node_release::{Mark, release};
+use crate::nodes::is_cordoned;
 use crate::own_pods::{Verdict, verdict};
 use crate::placement::{Pinned, Placement};
 use crate::shell::quoted;
@@ -79,7 +80,7 @@ pub(super) fn state(facts: &ClusterFacts, name: &str, node: Option<&Node>) -> Ve
                 .finding(Check::UnderMaintenance, message)
                 .with_command(format!("kubectl drydock explain node/{}", quoted(name))),
         );
-    } else if node.spec.iter().any(|spec| spec.unschedulable == Some(true)) {
+    } else if is_cordoned(node) {
         findings.push(Notes.finding(
             Check::Cordoned,
             "The node is cordoned already, and stays cordoned after the maintenance.",

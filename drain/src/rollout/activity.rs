@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 
 use super::state::{entries, holds_slot, name_of, node_to_verify};
 use crate::maintenance_nodes::MaintenanceNodes;
+use crate::nodes::is_cordoned;
 use crate::placement::is_node_ready;
 
 /// Why a node counts against `maxUnavailable`.
@@ -125,7 +126,7 @@ impl<'a> NodeActivity<'a> {
     /// Why the node is unavailable; `None` if it is in service.
     #[must_use]
     pub fn unavailable(&self, node: &Node) -> Option<UnavailableReason<'a>> {
-        let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+        let is_cordoned = is_cordoned(node);
         if let Some(slot) = self.slots.get(name_of(node)) {
             Some(*slot)
         } else if !is_node_ready(node) {

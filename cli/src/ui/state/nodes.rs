@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::node_record::{NodeRecord, record};
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -86,7 +87,7 @@ pub(super) fn zones<'a>(
 }
 
 fn node_state(node: &Node, record: &NodeRecord, is_drained_by_other: bool, is_blocked: bool) -> NodeState {
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    let is_cordoned = is_cordoned(node);
     match (record.draining().is_some() || is_drained_by_other, is_cordoned) {
         (true, true) if record.is_drained() && !is_drained_by_other => NodeState::Drained,
         (true, _) if is_blocked => NodeState::Blocked,

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_connect::objects::Api;
+use drydock_drain::nodes::is_cordoned;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::api::ListParams;
@@ -32,7 +33,6 @@ use super::reads::{self, NodeReadScope};
 use super::rollout_jobs::RolloutJobs;
 use super::volumes::{Attachments, VolumeCache};
 use crate::cache::context::Context;
-use crate::cache::node_state;
 use crate::runtime::api::call;
 use crate::runtime::backoff::backoff;
 use crate::runtime::sync::lock;
@@ -398,7 +398,7 @@ impl Confirmer {
         reads::visit_nodes(host, maintenance, NodeReadScope::Selected, |node, is_selected| {
             if is_selected {
                 selected.insert(node.metadata.uid.clone());
-                are_cordoned &= node_state::is_unschedulable(node);
+                are_cordoned &= is_cordoned(node);
             }
         })
         .await

@@ -9,6 +9,7 @@ use drydock_connect::objects::Api;
 use drydock_drain::node_conditions::{
     DRAIN_IN_PROGRESS, DRAINED, MAINTENANCE_IN_PROGRESS, MAINTENANCE_PLANNED, REASON, find, is_ours, removal,
 };
+use drydock_drain::nodes::is_cordoned;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
@@ -99,7 +100,7 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     };
     let is_true = |type_| find(node, type_).is_some_and(|one| one.status == "True");
     let is_draining = record.draining().is_some();
-    let is_cordoned = node_state::is_unschedulable(node);
+    let is_cordoned = is_cordoned(node);
     let is_drained = is_draining && is_cordoned && record.is_drained();
     let has_stage = |stage: Stage| record.maintenances.iter().any(|one| one.stage == stage);
     let wanted = [

@@ -8,7 +8,7 @@ use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LA
 use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_release::released_from;
-use drydock_drain::nodes::AUTOSCALER_TAINT;
+use drydock_drain::nodes::{AUTOSCALER_TAINT, is_cordoned};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
@@ -143,7 +143,7 @@ fn facts_of(object: &Node) -> NodeFacts {
         },
         name: object.metadata.name.clone().unwrap_or_default(),
         uid: object.metadata.uid.clone().unwrap_or_default(),
-        is_unschedulable: node_state::is_unschedulable(object),
+        is_unschedulable: is_cordoned(object),
         is_tainted: node_state::is_tainted(object),
         is_unready: !is_ready(object),
         unused_volumes: Vec::new(),

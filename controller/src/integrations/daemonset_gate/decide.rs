@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::Stage;
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::scheduling_gate::is_exempt;
 use k8s_openapi::api::core::v1::Node;
 
@@ -67,7 +68,7 @@ fn drained_node(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> O
     let record = node_state::record(&node)?;
     let applies = pod.is_daemon_set_pod()
         && !is_exempt(&pod.metadata)
-        && node_state::is_unschedulable(&node)
+        && is_cordoned(&node)
         && record.uses_gate
         && record.maintenances.iter().any(|one| one.stage == Stage::Drain)
         && !record.has_own_pods

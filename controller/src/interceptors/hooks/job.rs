@@ -13,6 +13,7 @@ use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
 use drydock_drain::hooks;
 use drydock_drain::node_conditions::{self, DRAINED};
 use drydock_drain::node_drain::is_drained_by_other;
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::pods::UNSCHEDULABLE_TAINT;
 use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::surge::Constraints;
@@ -27,7 +28,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
 use super::model::ActionProgress;
-use crate::cache::node_state::{is_unschedulable, record};
+use crate::cache::node_state::record;
 use crate::cache::pod::Pod;
 use crate::controllers::jobs;
 
@@ -164,7 +165,7 @@ fn set_scheduling_rules(pod: &mut PodSpec, own_node: &str, nodes: &JobNodes) {
     for node in &nodes.out_of_service {
         if nodes.is_ruled_out(node) {
             drained.push(node.name_any());
-        } else if is_unschedulable(node) && node.metadata.name.as_deref() != Some(own_node) {
+        } else if is_cordoned(node) && node.metadata.name.as_deref() != Some(own_node) {
             cordoned.push(node.name_any());
         }
     }
@@ -215,7 +216,7 @@ pub(super) fn is_drained(node: &Node) -> bool {
 
 pub(super) fn is_draining(node: &Node) -> bool {
     is_drained_by_other(node)
-        || (is_unschedulable(node) && record(node).is_some_and(|record| record.draining().is_some()))
+        || (is_cordoned(node) && record(node).is_some_and(|record| record.draining().is_some()))
 }
 
 /// The progress of a Job. `job` is `None` if the Job does not exist, and `pods` are the Job's pods.

@@ -2,10 +2,11 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceStatus};
 use drydock_client::reason::Reason;
+use drydock_drain::nodes::is_cordoned;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use crate::cache::node_state::{self, NodeAction, is_unschedulable};
+use crate::cache::node_state::{self, NodeAction};
 use crate::runtime::action_log::{self, ActionLog, LogSubject};
 use crate::runtime::events::EventContent;
 
@@ -18,7 +19,7 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
             Some(record),
             EventContent::normal("MaintenanceStarted", "Cordon", "The node is cordoned."),
         ),
-        NodeAction::Cordon { record, .. } if !is_unschedulable(node) => {
+        NodeAction::Cordon { record, .. } if !is_cordoned(node) => {
             let message = "The node was uncordoned during its maintenance, and is cordoned again.";
             (
                 Some(record),
