@@ -14,6 +14,12 @@ pub fn is_far_future(moment: Timestamp, now: Timestamp) -> bool {
     moment.duration_since(now) > MAX_CLOCK_SKEW
 }
 
+/// The moment, unless it [is in the far future](is_far_future).
+#[must_use]
+pub fn plausible(moment: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
+    moment.filter(|at| !is_far_future(*at, now))
+}
+
 /// Whether `moment` was less than `limit` ago. A time in the far future is not recent, or it would stay so for ever.
 #[must_use]
 pub fn is_recent(moment: Timestamp, now: Timestamp, limit: SignedDuration) -> bool {

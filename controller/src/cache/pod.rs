@@ -10,6 +10,7 @@ use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::rollout::PodProgress;
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
 use drydock_drain::surge::{DETACHED_KEY, WORKLOAD_ANNOTATIONS, deletion_cost, is_start_failure};
+use drydock_drain::times::plausible;
 use drydock_drain::work::{ContainerActivity, is_lost, stuck_reason};
 use drydock_drain::{balance, karpenter, taints};
 use drydock_machinery::excerpt;
@@ -543,6 +544,12 @@ impl Pod {
             .iter()
             .find(|condition| condition.is_ready())?;
         Some(ready.since.as_ref().map(|time| time.0).unwrap_or_default())
+    }
+
+    /// As [`Self::ready_since`], but also `None` if that time is in the far future, where it says nothing about the order of events.
+    #[must_use]
+    pub fn plausible_ready_since(&self, now: jiff::Timestamp) -> Option<jiff::Timestamp> {
+        plausible(self.ready_since(), now)
     }
 
     /// Why the pod cannot be scheduled: the message of its condition `PodScheduled`, if that condition is False.

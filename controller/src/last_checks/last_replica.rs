@@ -13,7 +13,7 @@ use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, H
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::{PAUSE, deadlines, is_being_drained};
 use drydock_drain::surge::Detachment;
-use drydock_drain::times::is_far_future;
+use drydock_drain::times::plausible;
 use jiff::Timestamp;
 
 use super::caller::{idle_since, is_abandoned};
@@ -152,7 +152,7 @@ pub fn has_become_last(
         InterceptorOutcome::NotReplaced => true,
         // The surge may have been skipped because the pod was unready. It counts as a change if the pod has become ready since.
         InterceptorOutcome::Skipped => {
-            pod.ready_since().filter(|at| !is_far_future(*at, now)) >= Some(ended)
+            pod.plausible_ready_since(now) >= Some(ended)
                 && !deadlines::has_given_up(request, DEPLOYMENT_INTERCEPTOR)
         }
         // These outcomes can release even the last replica, so require that a replica was lost after the surge ended. Also wait
@@ -168,7 +168,7 @@ pub fn has_become_last(
 /// Whether the pod is not ready, and was created or became unready after `since`.
 fn is_lost_since(pod: &Pod, since: Timestamp, now: Timestamp) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    let unready = pod.unready_since.filter(|at| !is_far_future(*at, now));
+    let unready = plausible(pod.unready_since, now);
     !pod.is_ready() && unready.max(created) > Some(since)
 }
 

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use drydock_drain::surge::Detachment;
-use drydock_drain::times::is_far_future;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 
@@ -87,7 +86,7 @@ fn is_scaled_down(cluster: &WorkloadCaches, pod: &Pod, since: Timestamp, now: Ti
 /// When one of these pods was last created or became ready.
 fn progress(pods: &[Arc<Pod>], now: Timestamp) -> Option<Timestamp> {
     let times = pods.iter().filter_map(|pod| {
-        let ready = pod.ready_since().filter(|at| !is_far_future(*at, now));
+        let ready = pod.plausible_ready_since(now);
         ready.or_else(|| Some(pod.creation_timestamp()?.0))
     });
     times.max()

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use drydock_client::noderollout::{NodeReason, ReadyAtStart, RolloutNode};
 use drydock_drain::karpenter::node_pool;
 use drydock_drain::rollout::is_control_plane;
-use drydock_drain::times::is_far_future;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
@@ -90,9 +89,10 @@ impl<'a> NodePods<'a> {
         earliest: Option<Timestamp>,
         now: Timestamp,
     ) -> Result<(), CheckFailure<NodeReason>> {
-        let unready = self.pods.iter().filter(|pod| {
-            !pod.is_ready() || pod.ready_since().filter(|at| !is_far_future(*at, now)) < earliest
-        });
+        let unready = self
+            .pods
+            .iter()
+            .filter(|pod| !pod.is_ready() || pod.plausible_ready_since(now) < earliest);
         let Some(pod) = unready.min_by_key(|pod| (pod.namespace(), pod.name())) else {
             return Ok(());
         };

@@ -4,7 +4,7 @@
 //! A surge starts a pod's replacement before the pod is evicted, by *detaching* the pod from its ReplicaSet.
 
 use drydock_drain::surge::Deployment;
-use drydock_drain::times::is_far_future;
+use drydock_drain::times::plausible;
 use jiff::Timestamp;
 
 use crate::interceptors::workloads::model::{WorkloadPod, active};
@@ -66,7 +66,7 @@ pub(super) fn source_replica_set<'a>(
         ));
     }
     let new_pods = members.iter().filter(|member| member.owner == newest.uid);
-    let ready_since = |pod: &WorkloadPod| pod.ready_since.filter(|at| !is_far_future(*at, now));
+    let ready_since = |pod: &WorkloadPod| plausible(pod.ready_since, now);
     let progress = new_pods.map(|pod| ready_since(pod).unwrap_or(pod.created)).max();
     let is_stalled = has_steps
         || deployment.is_paused
