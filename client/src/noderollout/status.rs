@@ -190,7 +190,7 @@ pub struct Counts {
     /// Nodes that are skipped.
     #[serde(default)]
     pub skipped: i32,
-    /// Nodes whose Node object was deleted.
+    /// Nodes that were deleted before they were done, or stopped matching the selector before they started.
     #[serde(default)]
     pub gone: i32,
     /// Nodes that are done, but whose trigger stayed true throughout the action, so the action did not help.

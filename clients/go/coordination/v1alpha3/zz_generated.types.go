@@ -66,7 +66,7 @@ type Counts struct {
 	Done int32 `json:"done"`
 	// Nodes that have failed.
 	Failed int32 `json:"failed"`
-	// Nodes whose Node object was deleted.
+	// Nodes that were deleted before they were done, or stopped matching the selector before they started.
 	Gone int32 `json:"gone"`
 	// Nodes that have not started.
 	Pending int32 `json:"pending"`
