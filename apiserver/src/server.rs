@@ -110,8 +110,8 @@ async fn fail_if_host_serves_our_versions(host: &dyn Host) -> Result<(), RunErro
     let local = host.served_locally(GROUP).await.map_err(RunError::Lookup)?;
     let mut versions = KINDS
         .iter()
-        .flat_map(|kind| kind.faces)
-        .map(|served_version| served_version.version);
+        .flat_map(|kind| kind.versions)
+        .map(|version| version.name);
     match versions.find(|version| local.iter().any(|served| served == version)) {
         Some(version) => Err(RunError::VersionServedByHost { version }),
         None => Ok(()),

@@ -180,9 +180,9 @@ mod tests {
     fn messages_have_the_fields_of_the_schemas() {
         let mut checked = 0;
         for kind in KINDS {
-            for face in kind.faces {
-                let name = face.alias.map_or(kind.kind, |alias| alias.names.kind);
-                let Some(message) = message_of_kind(face.version, name) else {
+            for version in kind.versions {
+                let name = version.alias.map_or(kind.kind, |alias| alias.names.kind);
+                let Some(message) = message_of_kind(version.name, name) else {
                     continue;
                 };
                 let names: Vec<_> = message
@@ -196,7 +196,7 @@ mod tests {
                     "{}",
                     message.name
                 );
-                for (field, schema) in [(2, (face.spec)()), (3, (face.status)())] {
+                for (field, schema) in [(2, (version.spec)()), (3, (version.status)())] {
                     let Some(FieldKind::Message(part)) = message.field(field).map(|field| &field.kind) else {
                         panic!("{} has no field {field}", message.name);
                     };

@@ -143,7 +143,7 @@ pub(crate) fn group_versions(resources: &[Arc<Resource>]) -> Vec<(&'static str, 
             resource
                 .served_versions
                 .iter()
-                .map(|face| (resource.group, face.version))
+                .map(|served| (resource.group, served.version))
         })
         .collect();
     versions.into_iter().collect()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_client::GROUP;
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::schema::{SchemaError, Structural};
-use drydock_proto::kinds::{Face as KindVersion, Kind};
+use drydock_proto::kinds::{Kind, Version};
 use drydock_proto::protobuf::message_of_kind;
 use serde_json::Value;
 
@@ -63,8 +63,8 @@ impl Registration {
         sample: Sample,
     ) -> Self {
         assert!(
-            !tables.is_empty() && tables.len() == kind.faces.len(),
-            "a kind has one table for each of its faces"
+            !tables.is_empty() && tables.len() == kind.versions.len(),
+            "a kind has one table for each of its versions"
         );
         Self {
             kind,
@@ -93,7 +93,7 @@ impl Registration {
     /// A schema that the API machinery does not support.
     pub fn resource(&self, names: &Arc<AllowedNames>) -> Result<Resource, UnusableSchema> {
         let kind = &self.kind;
-        let versions = kind.faces.iter().zip(self.tables);
+        let versions = kind.versions.iter().zip(self.tables);
         Ok(Resource {
             group: GROUP,
             plural: kind.plural,
@@ -114,27 +114,27 @@ impl Registration {
 
 fn build_served_version(
     kind: &Kind,
-    version: &KindVersion,
+    version: &Version,
     table: Table,
 ) -> Result<ServedVersion, UnusableSchema> {
     let names = version.alias.map_or_else(|| kind.names(), |alias| alias.names);
     let (spec, status) = ((version.spec)(), (version.status)());
     let members = [("spec", &spec), ("status", &status)];
     let schema =
-        Structural::for_kind(names.kind, version.version, names.description, &members).map_err(|source| {
+        Structural::for_kind(names.kind, version.name, names.description, &members).map_err(|source| {
             UnusableSchema {
                 kind: names.kind,
-                version: version.version,
+                version: version.name,
                 source,
             }
         })?;
     Ok(ServedVersion {
-        version: version.version,
-        api_version: format!("{GROUP}/{}", version.version).into(),
+        version: version.name,
+        api_version: format!("{GROUP}/{}", version.name).into(),
         names,
         alias: version.alias,
         schema: Arc::new(schema),
-        message: message_of_kind(version.version, names.kind),
+        message: message_of_kind(version.name, names.kind),
         table,
         conversion: version.conversion,
         paths: version.paths,

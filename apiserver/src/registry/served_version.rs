@@ -41,7 +41,7 @@ pub struct ServedVersion {
     /// How objects convert between this version and the hub.
     pub conversion: Conversion,
     /// The fields whose path differs in this version, as (path in the hub, path in this version). See
-    /// [`drydock_proto::kinds::Face::paths`].
+    /// [`drydock_proto::kinds::Version::paths`].
     pub paths: &'static [(&'static str, &'static str)],
 }
 

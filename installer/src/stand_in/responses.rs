@@ -57,8 +57,8 @@ fn document(request: &Parts) -> Option<(StatusCode, Option<Value>)> {
 fn discovery(version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     for kind in KINDS {
-        for face in kind.faces.iter().filter(|face| face.version == version) {
-            let names = face.alias.map_or(kind.names(), |alias| alias.names);
+        for served in kind.versions.iter().filter(|served| served.name == version) {
+            let names = served.alias.map_or(kind.names(), |alias| alias.names);
             resources.push(json!({
                 "name": names.plural, "singularName": names.singular, "kind": names.kind, "shortNames": names.short_names,
                 "categories": kind.categories, "namespaced": kind.is_namespaced(), "verbs": [VERB],

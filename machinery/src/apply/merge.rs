@@ -285,11 +285,11 @@ pub fn fuzz_apply(bytes: &[u8]) {
     use crate::schema::Structural;
     use drydock_proto::kinds::evictionrequest::KIND;
 
-    let (Some(face), Ok(config)) = (KIND.faces.first(), crate::codec::json::decode(bytes)) else {
+    let (Some(version), Ok(config)) = (KIND.versions.first(), crate::codec::json::decode(bytes)) else {
         return;
     };
-    let members = [("spec", &(face.spec)()), ("status", &(face.status)())];
-    let Ok(schema) = Structural::for_kind(KIND.kind, face.version, "", &members) else {
+    let members = [("spec", &(version.spec)()), ("status", &(version.status)())];
+    let Ok(schema) = Structural::for_kind(KIND.kind, version.name, "", &members) else {
         return;
     };
     let endpoint = Endpoint {

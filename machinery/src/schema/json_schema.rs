@@ -625,8 +625,8 @@ mod tests {
     }
 
     fn served(kind: &drydock_proto::kinds::Kind, version: &str) -> Structural {
-        let face = kind.face(version).unwrap();
-        let (spec, status) = ((face.spec)(), (face.status)());
+        let found = kind.version(version).unwrap();
+        let (spec, status) = ((found.spec)(), (found.status)());
         Structural::for_kind(
             kind.kind,
             version,
@@ -639,8 +639,8 @@ mod tests {
     #[test]
     fn every_served_kind_has_a_structural_schema() {
         for kind in drydock_proto::kinds::KINDS {
-            for face in kind.faces {
-                let schema = served(kind, face.version);
+            for version in kind.versions {
+                let schema = served(kind, version.name);
                 assert!(schema.at(&["spec"]).is_some() && schema.at(&["metadata", "labels"]).is_some());
                 assert_eq!(schema.at(&["status", "nothing"]), None);
             }

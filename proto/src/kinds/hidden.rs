@@ -1,4 +1,4 @@
-//! Members of the hub that a face does not show: left out of what is shown, and kept from the stored object.
+//! Members of the hub that a version does not show: left out of what is shown, and kept from the stored object.
 
 use serde_json::{Map, Value};
 
@@ -21,14 +21,14 @@ pub(super) fn object_mut(value: &mut Value) -> &mut Map<String, Value> {
     value.as_object_mut().expect("an object")
 }
 
-/// Removes all members but those that the face shows.
+/// Removes all members but those that the version shows.
 pub(super) fn hide(part: Option<&mut Value>, shown: &[&str]) {
     if let Some(members) = part.and_then(Value::as_object_mut) {
         members.retain(|name, _| shown.contains(&name.as_str()));
     }
 }
 
-/// Adds the members of the stored part that the face does not show.
+/// Adds the members of the stored part that the version does not show.
 pub(super) fn keep_hidden(part: &mut Map<String, Value>, stored: Option<&Value>, shown: &[&str]) {
     for (name, value) in members(stored).into_iter().flatten() {
         if !shown.contains(&name.as_str()) {

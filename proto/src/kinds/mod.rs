@@ -1,8 +1,8 @@
 //! The kinds Drydock serves, and the one list of them: [`for_each_served_kind`](crate::for_each_served_kind).
 //!
-//! A kind has one stored form, the *hub*, and one or more served versions, its *faces*. The hub has the shape of the
-//! first face, so that face needs no conversion. Every other face has a pair of functions that convert a whole object to
-//! the hub and back without loss ([`Conversion`]). A face may be another resource, with names of its own ([`Alias`]).
+//! A kind has one stored form, the *hub*, and one or more served versions. The hub has the shape of the
+//! first version, so that version needs no conversion. Every other version has a pair of functions that convert a whole object to
+//! the hub and back without loss ([`Conversion`]). A version may be another resource, with names of its own ([`Alias`]).
 
 pub mod evictionhook;
 pub mod evictioninterceptor;
@@ -31,17 +31,17 @@ pub struct Context<'a> {
     pub now: &'a str,
 }
 
-/// Converts a whole object of a face to the hub, in place: `spec`, `status` and, where the shapes differ, `metadata`.
+/// Converts a whole object of a version to the hub, in place: `spec`, `status` and, where the shapes differ, `metadata`.
 /// `kind`, `apiVersion` and the versions in managed fields are converted by the caller.
 ///
 /// The object may not have been validated yet, so the work must be linear in the length of its lists.
 ///
-/// Fields of the hub that the face does not show are taken from [`Context::stored`]. Where several hubs are shown alike,
+/// Fields of the hub that the version does not show are taken from [`Context::stored`]. Where several hubs are shown alike,
 /// the stored one is kept unless the object differs from what is shown of it. The object may lack `metadata` or `spec`
 /// and have null members, as the configurations of an apply.
 pub type ToHub = fn(&mut Value, &Context<'_>) -> Result<(), ConversionError>;
 
-/// Converts a hub to an object of a face, in place, as [`ToHub`] does in the other direction.
+/// Converts a hub to an object of a version, in place, as [`ToHub`] does in the other direction.
 pub type FromHub = fn(&mut Value) -> Result<(), ConversionError>;
 
 /// An object that has no equivalent in the other shape.
@@ -54,17 +54,17 @@ pub struct ConversionError {
     pub message: String,
 }
 
-/// How a face relates to the hub.
+/// How a version relates to the hub.
 #[derive(Debug, Clone, Copy)]
 pub enum Conversion {
-    /// The face has the shape of the hub: stored bytes are served as they are.
+    /// The version has the shape of the hub: stored bytes are served as they are.
     Identity,
-    /// The face has another shape. `from_hub` after `to_hub` yields the same object. `to_hub` after `from_hub` yields the
+    /// The version has another shape. `from_hub` after `to_hub` yields the same object. `to_hub` after `from_hub` yields the
     /// same hub, given that hub as the stored one.
     Functions {
-        /// From the face to the hub. The input fits the schema of the face, with defaults applied.
+        /// From the version to the hub. The input fits the schema of the version, with defaults applied.
         to_hub: ToHub,
-        /// From the hub to the face.
+        /// From the hub to the version.
         from_hub: FromHub,
     },
 }
@@ -84,24 +84,24 @@ pub struct Names {
     pub description: &'static str,
 }
 
-/// A face that is another resource: its objects have other names and uids than the stored ones, so that whoever walks
+/// A version that is another resource: its objects have other names and uids than the stored ones, so that whoever walks
 /// all resources of a cluster takes no object for two, or two for one.
 #[derive(Debug, Clone, Copy)]
 pub struct Alias {
     /// The names of the resource.
     pub names: Names,
-    /// The name of a hub in this face.
+    /// The name of a hub in this version.
     pub name_of: fn(hub: &Value) -> String,
-    /// The stored name of the object with a name in this face; `None` if no object can have that name.
+    /// The stored name of the object with a name in this version; `None` if no object can have that name.
     pub stored_name: fn(name: &str) -> Option<&str>,
-    /// Converts a stored uid to the one in this face, and back. No uid is converted to itself.
+    /// Converts a stored uid to the one in this version, and back. No uid is converted to itself.
     pub other_uid: fn(uid: &str) -> String,
-    /// How this face's `orphan` and `foregroundDeletion` are stored: the garbage collector removes those finalizers once it
-    /// has dealt with the dependents of the object in this face, which are not those of the stored one.
+    /// How this version's `orphan` and `foregroundDeletion` are stored: the garbage collector removes those finalizers once it
+    /// has dealt with the dependents of the object in this version, which are not those of the stored one.
     pub collection_finalizers: CollectionFinalizers,
-    /// The finalizer that a delete in this face adds while [`Alias::is_held`].
+    /// The finalizer that a delete in this version adds while [`Alias::is_held`].
     pub hold: &'static str,
-    /// Whether finalizers that only this face shows hold a hub back from removal.
+    /// Whether finalizers that only this version shows hold a hub back from removal.
     pub is_held: fn(hub: &Value) -> bool,
 }
 
@@ -124,10 +124,10 @@ impl CollectionFinalizers {
 
 /// A served version of a kind.
 #[derive(Debug, Clone, Copy)]
-pub struct Face {
-    /// The version, as in URLs and `apiVersion`.
-    pub version: &'static str,
-    /// The other resource that this face is; `None` for the resource of the kind.
+pub struct Version {
+    /// Its name, as in URLs and `apiVersion`.
+    pub name: &'static str,
+    /// The other resource that this version is; `None` for the resource of the kind.
     pub alias: Option<&'static Alias>,
     /// The JSON schema of `spec` with its defaults, inlined.
     pub spec: fn() -> Value,
@@ -140,12 +140,12 @@ pub struct Face {
     pub paths: &'static [(&'static str, &'static str)],
 }
 
-impl Face {
+impl Version {
     /// The stored version: it has the shape of the hub.
     #[must_use]
-    pub const fn stored(version: &'static str, spec: fn() -> Value, status: fn() -> Value) -> Self {
+    pub const fn stored(name: &'static str, spec: fn() -> Value, status: fn() -> Value) -> Self {
         Self {
-            version,
+            name,
             alias: None,
             spec,
             status,
@@ -155,7 +155,7 @@ impl Face {
     }
 }
 
-/// The names, scope and faces of a kind.
+/// The names, scope and versions of a kind.
 #[derive(Debug, Clone, Copy)]
 pub struct Kind {
     /// The kind, in CamelCase.
@@ -173,7 +173,7 @@ pub struct Kind {
     /// What the kind is, for `kubectl explain`.
     pub description: &'static str,
     /// Served versions: the stored one first, which is also the preferred one. Never empty.
-    pub faces: &'static [Face],
+    pub versions: &'static [Version],
 }
 
 impl Kind {
@@ -183,11 +183,11 @@ impl Kind {
         matches!(self.scope, Scope::Namespaced)
     }
 
-    /// The face of the kind's resource in a version.
+    /// The version of the kind's own resource with this name.
     #[must_use]
-    pub fn face(&self, version: &str) -> Option<&'static Face> {
-        let mut faces = self.faces.iter().filter(|face| face.alias.is_none());
-        faces.find(|face| face.version == version)
+    pub fn version(&self, name: &str) -> Option<&'static Version> {
+        let mut versions = self.versions.iter().filter(|version| version.alias.is_none());
+        versions.find(|version| version.name == name)
     }
 
     /// The names of the kind's resource.
@@ -228,13 +228,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_unique_names_and_a_first_face_with_the_shape_of_the_hub() {
+    fn every_kind_has_unique_names_and_a_first_version_with_the_shape_of_the_hub() {
         let mut names = std::collections::BTreeSet::new();
         for kind in KINDS {
-            let first = kind.faces.first().map(|face| face.conversion);
+            let first = kind.versions.first().map(|version| version.conversion);
             assert!(matches!(first, Some(Conversion::Identity)), "{}", kind.kind);
             assert_eq!(kind.singular, kind.kind.to_lowercase());
-            let aliases = kind.faces.iter().filter_map(|face| face.alias);
+            let aliases = kind.versions.iter().filter_map(|version| version.alias);
             for own in aliases.map(|alias| alias.names).chain([kind.names()]) {
                 for name in own.short_names.iter().chain([&own.plural, &own.singular]) {
                     assert!(names.insert(*name), "{name} is used twice");
@@ -246,10 +246,10 @@ mod tests {
     /// `kubectl explain` would print it ragged.
     #[test]
     fn no_description_breaks_a_line_within_a_paragraph() {
-        for face in KINDS.iter().flat_map(|kind| kind.faces) {
-            for schema in [(face.spec)(), (face.status)()] {
+        for version in KINDS.iter().flat_map(|kind| kind.versions) {
+            for schema in [(version.spec)(), (version.status)()] {
                 let text = schema.to_string().replace(r"\n\n", " ").replace(r"\n- ", " ");
-                assert_eq!(text.split(r"\n").nth(1), None, "{}", face.version);
+                assert_eq!(text.split(r"\n").nth(1), None, "{}", version.name);
             }
         }
     }
@@ -267,19 +267,19 @@ mod tests {
             let parts = schema["properties"].as_object().into_iter().flatten();
             checked + parts.map(|(_, part)| check(part)).sum::<usize>()
         }
-        for face in KINDS.iter().flat_map(|kind| kind.faces) {
+        for version in KINDS.iter().flat_map(|kind| kind.versions) {
             assert!(
-                check(&(face.spec)()) + check(&(face.status)()) > 0,
+                check(&(version.spec)()) + check(&(version.status)()) > 0,
                 "{}",
-                face.version
+                version.name
             );
         }
     }
 
     #[test]
     fn schemas_are_inlined_and_typed() {
-        for face in KINDS.iter().flat_map(|kind| kind.faces) {
-            for schema in [(face.spec)(), (face.status)()] {
+        for version in KINDS.iter().flat_map(|kind| kind.versions) {
+            for schema in [(version.spec)(), (version.status)()] {
                 assert_eq!(schema["type"], "object");
                 let text = schema.to_string();
                 assert!(!text.contains("$ref") && !text.contains("definitions"), "{text}");

@@ -88,7 +88,7 @@ fn kinds() -> Vec<Sample> {
         } else {
             ""
         };
-        let version = kind.faces[0].version;
+        let version = kind.versions[0].name;
         let path = format!("/apis/coordination.k8s.io/{version}/{namespace}{}", kind.plural);
         Sample::new(registration, path.leak())
     };
@@ -101,7 +101,7 @@ impl Sample {
         Self {
             registration,
             kind: registration.kind(),
-            version: registration.kind().faces[0].version,
+            version: registration.kind().versions[0].name,
             path,
             name: sample.name,
             spec: sample.spec,

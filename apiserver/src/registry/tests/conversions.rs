@@ -91,12 +91,12 @@ fn strings(list: &Value) -> Vec<&str> {
 
 fn object(endpoint: &Endpoint, registration: &Registration, n: usize, random: &mut fastrand::Rng) -> Value {
     let kind = registration.kind();
-    let face = kind.faces.iter().find(|face| {
-        face.version == endpoint.served_version().version
-            && face.alias.map_or(kind.plural, |alias| alias.names.plural)
+    let version = kind.versions.iter().find(|version| {
+        version.name == endpoint.served_version().version
+            && version.alias.map_or(kind.plural, |alias| alias.names.plural)
                 == endpoint.served_version().names.plural
     });
-    let face = face.unwrap();
+    let version = version.unwrap();
     let mut object = json!({
         "apiVersion": &*endpoint.served_version().api_version,
         "kind": endpoint.kind(),
@@ -106,8 +106,8 @@ fn object(endpoint: &Endpoint, registration: &Registration, n: usize, random: &m
             "finalizers": ["example.com/finalizer", "foregroundDeletion"],
             "annotations": {"example.com/a": "b"},
         },
-        "spec": value(&(face.spec)(), random),
-        "status": value(&(face.status)(), random),
+        "spec": value(&(version.spec)(), random),
+        "status": value(&(version.status)(), random),
     });
     endpoint.conform(&mut object).unwrap();
     object

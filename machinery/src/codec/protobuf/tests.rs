@@ -130,9 +130,9 @@ fn malformed_messages_are_refused_with_the_texts_of_go() {
 #[test]
 fn zero_values_are_absent_unless_the_schema_tells_them_apart() {
     let request = drydock_proto::kinds::evictionrequest::KIND;
-    let face = &request.faces[0];
-    let members = [("spec", &(face.spec)()), ("status", &(face.status)())];
-    let schema = Structural::for_kind(request.kind, face.version, "", &members).unwrap();
+    let version = &request.versions[0];
+    let members = [("spec", &(version.spec)()), ("status", &(version.status)())];
+    let schema = Structural::for_kind(request.kind, version.name, "", &members).unwrap();
     let spec = [
         field(1, b""),
         field(2, &field(1, &[field(1, b""), field(2, b"")].concat())),

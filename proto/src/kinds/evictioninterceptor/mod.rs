@@ -2,9 +2,9 @@
 
 pub mod v1alpha3;
 
-use super::{Face, Kind, Scope};
+use super::{Kind, Scope, Version};
 
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "EvictionInterceptor",
     plural: "evictioninterceptors",
@@ -13,7 +13,7 @@ pub const KIND: Kind = Kind {
     categories: &["drydock"],
     scope: Scope::Cluster,
     description: "EvictionInterceptor registers an interceptor for all pods that match its rule.",
-    faces: &[Face::stored(
+    versions: &[Version::stored(
         "v1alpha3",
         v1alpha3::spec_schema,
         v1alpha3::status_schema,

@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 use super::single::{self, Fields};
 use crate::kinds::hidden::{hide, keep_hidden, members, members_mut, object_mut, set, text};
-use crate::kinds::{Alias, CollectionFinalizers, Context, Conversion, ConversionError, Face, Names};
+use crate::kinds::{Alias, CollectionFinalizers, Context, Conversion, ConversionError, Names, Version};
 
 /// The default of `spec.progressDeadlineSeconds`.
 pub const DEFAULT_PROGRESS_DEADLINE_SECONDS: i32 = 1800;
@@ -60,8 +60,8 @@ pub static ALIAS: Alias = Alias {
 };
 
 /// The resource in its version.
-pub const FACE: Face = Face {
-    version: "v1alpha1",
+pub const VERSION: Version = Version {
+    name: "v1alpha1",
     alias: Some(&ALIAS),
     spec: spec_schema,
     status: status_schema,
@@ -302,7 +302,7 @@ fn swapped(finalizer: &str, from: [CollectionFinalizers; 2], to: [CollectionFina
 
 /// The two collectors' finalizers in the hub, and as an Evacuation shows them.
 const IN_HUB: [CollectionFinalizers; 2] = [CollectionFinalizers::STORED, OWN_COLLECTION];
-const IN_FACE: [CollectionFinalizers; 2] = [STORED_COLLECTION, CollectionFinalizers::STORED];
+const IN_EVACUATION: [CollectionFinalizers; 2] = [STORED_COLLECTION, CollectionFinalizers::STORED];
 fn strings(list: Option<&Value>) -> impl Iterator<Item = &str> {
     let items = list.and_then(Value::as_array).into_iter().flatten();
     items.filter_map(Value::as_str)
@@ -368,8 +368,8 @@ fn convert_uid(metadata: &mut Map<String, Value>) {
 }
 
 fn show_finalizers(hub: &Value) -> Vec<Value> {
-    let own =
-        strings(hub.pointer("/metadata/finalizers")).map(|finalizer| swapped(finalizer, IN_HUB, IN_FACE));
+    let own = strings(hub.pointer("/metadata/finalizers"))
+        .map(|finalizer| swapped(finalizer, IN_HUB, IN_EVACUATION));
     let instigators = requester_names(Some(hub)).into_iter().filter_map(finalizer_of);
     own.chain(instigators).map(Value::from).collect()
 }
@@ -431,10 +431,10 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
         instigators = requesters;
         let own = own
             .iter()
-            .map(|finalizer| swapped(finalizer, IN_FACE, IN_HUB).into());
+            .map(|finalizer| swapped(finalizer, IN_EVACUATION, IN_HUB).into());
         set_list(metadata, "finalizers", own.collect());
     }
-    let face_status = object.get_mut("status").map(Value::take);
+    let sent_status = object.get_mut("status").map(Value::take);
     let mut evacuators = Value::Null;
     let has_spec = object.get("spec").is_some_and(Value::is_object);
     if has_spec || stored.is_some() || !instigators.is_empty() {
@@ -452,14 +452,14 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
     if stored.is_none() {
         declare(object, &evacuators);
     }
-    if let Some(face) = face_status.as_ref().and_then(Value::as_object) {
+    if let Some(status) = sent_status.as_ref().and_then(Value::as_object) {
         let hub = members_mut(object, "status");
-        single::write(face, hub, &FIELDS, context.now);
-        let failures = face.get("failedEvictionCounter");
+        single::write(status, hub, &FIELDS, context.now);
+        let failures = status.get("failedEvictionCounter");
         // A status without a counter is shown with 0.
         let is_unset = single::failures(hub).is_none() && failures == Some(&json!(0));
         single::write_failures(hub, failures.filter(|_| !is_unset));
-        set(hub, "conditions", face.get("conditions").cloned());
+        set(hub, "conditions", status.get("conditions").cloned());
     }
     Ok(())
 }

@@ -8,14 +8,14 @@ pub mod v1alpha3;
 
 use serde_json::Value;
 
-use super::{Face, Kind, Scope};
+use super::{Kind, Scope, Version};
 
 /// Sets the interceptors of a stored request that has none: the first name acts first.
 pub fn declare_interceptors(request: &mut Value, names: &[String]) {
     single::declare(request, names);
 }
 
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "EvictionRequest",
     plural: "evictionrequests",
@@ -25,10 +25,10 @@ pub const KIND: Kind = Kind {
     scope: Scope::Namespaced,
     description: "EvictionRequest requests the graceful eviction of one pod. The pod's interceptors, such as a surge or a \
                   hook, run one at a time. If the pod is still there after them, Drydock calls the eviction API.",
-    faces: &[
-        Face::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
-        v1alpha1::FACE,
-        evacuation::FACE,
+    versions: &[
+        Version::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
+        v1alpha1::VERSION,
+        evacuation::VERSION,
     ],
 };
 
@@ -50,8 +50,8 @@ mod tests {
         long(|n| json!({"name": format!("n{n}")}))
     }
 
-    fn to_hub(face: &Face, mut object: Value, stored: Option<&Value>) -> Value {
-        let Conversion::Functions { to_hub, .. } = face.conversion else {
+    fn to_hub(version: &Version, mut object: Value, stored: Option<&Value>) -> Value {
+        let Conversion::Functions { to_hub, .. } = version.conversion else {
             panic!("not an older version");
         };
         to_hub(&mut object, &Context { stored, now: "" }).unwrap();
@@ -63,11 +63,11 @@ mod tests {
         let interceptors = long(|n| json!({"name": format!("n{}", LONG - 1 - n)}));
         let evacuators = long(|n| json!({"evacuatorClass": format!("n{n}"), "priority": LONG - n}));
         let expected = json!({"targetInterceptors": named(), "interceptors": named()});
-        for (face, spec) in [
-            (v1alpha1::FACE, json!({"interceptors": interceptors})),
-            (evacuation::FACE, json!({"evacuators": evacuators})),
+        for (version, spec) in [
+            (v1alpha1::VERSION, json!({"interceptors": interceptors})),
+            (evacuation::VERSION, json!({"evacuators": evacuators})),
         ] {
-            assert!(to_hub(&face, json!({"spec": spec}), None)["status"] == expected);
+            assert!(to_hub(&version, json!({"spec": spec}), None)["status"] == expected);
         }
     }
 
@@ -76,7 +76,7 @@ mod tests {
         let requesters = long(|n| json!({"name": format!("n{n}"), "hidden": n}));
         let stored = json!({"spec": {"requesters": requesters}});
         let sent = json!({"spec": {"requesters": named()}});
-        assert!(to_hub(&v1alpha1::FACE, sent, Some(&stored)) == stored);
+        assert!(to_hub(&v1alpha1::VERSION, sent, Some(&stored)) == stored);
     }
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
         let stored = json!({"spec": {"requesters": named()}});
         let finalizers = long(|n| json!(format!("{}n{n}", evacuation::INSTIGATOR_PREFIX)));
         let sent = json!({"metadata": {"finalizers": finalizers}});
-        assert!(to_hub(&evacuation::FACE, sent, Some(&stored))["spec"] == stored["spec"]);
+        assert!(to_hub(&evacuation::VERSION, sent, Some(&stored))["spec"] == stored["spec"]);
     }
 
     #[test]

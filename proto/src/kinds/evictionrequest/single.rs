@@ -118,26 +118,26 @@ pub(super) fn show(hub: &Map<String, Value>, fields: &Fields) -> Map<String, Val
     shown
 }
 
-/// Changes the status of a hub where `face`, the status of a revision, differs from what is shown of it.
-pub(super) fn write(face: &Map<String, Value>, hub: &mut Map<String, Value>, fields: &Fields, now: &str) {
+/// Changes the status of a hub where `status`, the status of a revision, differs from what is shown of it.
+pub(super) fn write(status: &Map<String, Value>, hub: &mut Map<String, Value>, fields: &Fields, now: &str) {
     let before = show(hub, fields);
-    let is_switched = text(face, fields.active) != text(&before, fields.active);
+    let is_switched = text(status, fields.active) != text(&before, fields.active);
     if is_switched {
         // The revisions set the heartbeat when they make an interceptor active.
-        let is_new = face.get(fields.heartbeat) != before.get(fields.heartbeat);
-        let heartbeat = Some(text(face, fields.heartbeat)).filter(|time| is_new && !time.is_empty());
-        switch(hub, text(face, fields.active), heartbeat.unwrap_or(now));
+        let is_new = status.get(fields.heartbeat) != before.get(fields.heartbeat);
+        let heartbeat = Some(text(status, fields.heartbeat)).filter(|time| is_new && !time.is_empty());
+        switch(hub, text(status, fields.active), heartbeat.unwrap_or(now));
     }
     let shown = show(hub, fields);
-    let changed = |field: &str| face.get(field) != shown.get(field);
+    let changed = |field: &str| status.get(field) != shown.get(field);
     if changed(fields.policy) {
-        set(hub, POLICY, face.get(fields.policy).cloned());
+        set(hub, POLICY, status.get(fields.policy).cloned());
     }
     let Some(name) = shown_name(hub).map(str::to_owned) else {
         return;
     };
     if changed(fields.heartbeat) && !is_switched {
-        let time = face.get(fields.heartbeat).cloned();
+        let time = status.get(fields.heartbeat).cloned();
         let entry = entry_mut(hub, &name);
         if let Some(time) = &time {
             entry.entry("startTime").or_insert_with(|| time.clone());
@@ -145,16 +145,16 @@ pub(super) fn write(face: &Map<String, Value>, hub: &mut Map<String, Value>, fie
         set(entry, "heartbeatTime", time);
     }
     if changed(fields.expected_finish) {
-        let time = face.get(fields.expected_finish).cloned();
+        let time = status.get(fields.expected_finish).cloned();
         set(entry_mut(hub, &name), "expectedFinishTime", time);
     }
     let is_completed = |part: &Map<String, Value>| part.get(fields.completed) == Some(&Value::Bool(true));
-    if is_completed(face) != is_completed(&shown) {
-        let time = is_completed(face).then(|| now.into());
+    if is_completed(status) != is_completed(&shown) {
+        let time = is_completed(status).then(|| now.into());
         set(entry_mut(hub, &name), "completionTime", time);
     }
-    if text(face, MESSAGE) != text(&shown, MESSAGE) {
-        let message = Some(text(face, MESSAGE)).filter(|message| !message.is_empty());
+    if text(status, MESSAGE) != text(&shown, MESSAGE) {
+        let message = Some(text(status, MESSAGE)).filter(|message| !message.is_empty());
         set(entry_mut(hub, &name), MESSAGE, message.map(Into::into));
     }
 }

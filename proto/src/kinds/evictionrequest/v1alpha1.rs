@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::single::{self, Fields};
 use crate::kinds::hidden::{hide, keep_hidden, members, members_mut, object_mut, set, text};
-use crate::kinds::{Context, Conversion, ConversionError, Face};
+use crate::kinds::{Context, Conversion, ConversionError, Version};
 
 /// The default of `spec.heartbeatDeadlineSeconds` in this version.
 pub const DEFAULT_HEARTBEAT_DEADLINE_SECONDS: i32 = 1800;
@@ -19,8 +19,8 @@ pub const DEFAULT_HEARTBEAT_DEADLINE_SECONDS: i32 = 1800;
 pub const COMPLETE: &str = "Complete";
 
 /// The version.
-pub const FACE: Face = Face {
-    version: "v1alpha1",
+pub const VERSION: Version = Version {
+    name: "v1alpha1",
     alias: None,
     spec: spec_schema,
     status: status_schema,
@@ -242,7 +242,7 @@ fn is_complete(condition: &Value) -> bool {
 fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionError> {
     let stored = context.stored;
     let stored_status = stored.and_then(|stored| stored.get("status"));
-    let face_status = object.get_mut("status").map(Value::take);
+    let sent_status = object.get_mut("status").map(Value::take);
     let mut interceptors = Value::Null;
     if object.get("spec").is_some() || stored.is_some() {
         let spec = members_mut(object, "spec");
@@ -273,8 +273,8 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
     if stored.is_none() && !declared.is_empty() {
         single::declare(object, &declared);
     }
-    if let Some(face) = face_status.as_ref().and_then(Value::as_object) {
-        write_status(face, members_mut(object, "status"), context.now);
+    if let Some(status) = sent_status.as_ref().and_then(Value::as_object) {
+        write_status(status, members_mut(object, "status"), context.now);
     }
     Ok(())
 }
@@ -296,14 +296,15 @@ fn rename_target(spec: &mut Map<String, Value>, stored: Option<&Value>) {
     keep_hidden(target, stored, &["pod"]);
 }
 
-fn write_status(face: &Map<String, Value>, hub: &mut Map<String, Value>, now: &str) {
-    single::write(face, hub, &FIELDS, now);
+fn write_status(status: &Map<String, Value>, hub: &mut Map<String, Value>, now: &str) {
+    single::write(status, hub, &FIELDS, now);
     single::write_failures(
         hub,
-        face.get("podEvictionStatus")
+        status
+            .get("podEvictionStatus")
             .and_then(|status| status.get("failedAPIEvictionCounter")),
     );
-    let sent = face.get("conditions").and_then(Value::as_array);
+    let sent = status.get("conditions").and_then(Value::as_array);
     let sent = sent.map_or(&[][..], Vec::as_slice);
     if sent == show_conditions(hub) {
         return;

@@ -3,9 +3,9 @@
 pub mod v1alpha1;
 pub mod v1alpha3;
 
-use super::{Face, Kind, Scope};
+use super::{Kind, Scope, Version};
 
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "NodeMaintenance",
     plural: "nodemaintenances",
@@ -15,8 +15,8 @@ pub const KIND: Kind = Kind {
     scope: Scope::Cluster,
     description: "NodeMaintenance declares that nodes are to be taken out of service: it cordons them and evicts their \
                   pods in the order of a drain plan.",
-    faces: &[
-        Face::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
-        v1alpha1::FACE,
+    versions: &[
+        Version::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
+        v1alpha1::VERSION,
     ],
 };

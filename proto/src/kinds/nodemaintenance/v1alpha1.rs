@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::kinds::hidden::{hide, keep_hidden, members_mut};
-use crate::kinds::{Context, Conversion, ConversionError, Face};
+use crate::kinds::{Context, Conversion, ConversionError, Version};
 
 /// The version.
-pub const FACE: Face = Face {
-    version: "v1alpha1",
+pub const VERSION: Version = Version {
+    name: "v1alpha1",
     alias: None,
     spec: spec_schema,
     status: status_schema,

@@ -2,9 +2,9 @@
 
 pub mod v1alpha3;
 
-use super::{Face, Kind, Scope};
+use super::{Kind, Scope, Version};
 
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "NodeRollout",
     plural: "noderollouts",
@@ -13,7 +13,7 @@ pub const KIND: Kind = Kind {
     categories: &["drydock"],
     scope: Scope::Cluster,
     description: "NodeRollout drains a pool a few nodes at a time, and runs an action such as a reboot on each node.",
-    faces: &[Face::stored(
+    versions: &[Version::stored(
         "v1alpha3",
         v1alpha3::spec_schema,
         v1alpha3::status_schema,

@@ -81,10 +81,10 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
 #[test]
 fn pages_list_every_field_of_the_current_version() {
     for kind in KINDS {
-        let face = kind.faces.first().expect("a kind has a version");
+        let version = kind.versions.first().expect("a kind has a version");
         let mut table = header(&["field", "type", "meaning"]);
-        rows(&(face.spec)(), "spec", &mut table);
-        rows(&(face.status)(), "status", &mut table);
+        rows(&(version.spec)(), "spec", &mut table);
+        rows(&(version.status)(), "status", &mut table);
         check(&format!("kinds/{}", kind.singular), &table);
     }
 }
