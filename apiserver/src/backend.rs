@@ -289,7 +289,7 @@ fn log_opened(report: &Opened, durability: Durability) {
             "values cannot be decrypted: reads of them and lists fail until their encryption key is available"
         );
     }
-    for key in &report.damaged {
+    for key in &report.corrupted {
         tracing::error!(key, "stored value is corrupted: reads of it fail");
     }
 }

@@ -158,7 +158,7 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
         }
         StorageCommand::Verify(store) => {
             let report = rocks::verify(&options(store)?, &progress)?;
-            let count = report.damaged.len() + report.damaged_history.len();
+            let count = report.corrupted.len() + report.corrupted_history.len();
             print(&report)?;
             if count > 0 {
                 Err(CommandError::Corrupt { count })
@@ -176,7 +176,7 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
                 Ok::<_, CommandError>(report)
             })?)
         }
-        StorageCommand::RemoveDamaged { store, key } => print(&remove_damaged(&open(store)?, key)?),
+        StorageCommand::RemoveDamaged { store, key } => print(&remove_corrupted(&open(store)?, key)?),
         StorageCommand::Backup { store, target, keep } => {
             let store = open(store)?;
             if let Some(folder) = &target.incremental_to {
@@ -270,13 +270,13 @@ async fn execute_on_etcd(
         StorageCommand::RemoveDamaged { key, .. } => {
             let parsed = Key::parse(key).map_err(StoreError::from)?;
             let store = EtcdStore::open(options).await?.0;
-            match store.remove_damaged(&parsed, Removable::Damaged).await? {
+            match store.remove_corrupted(&parsed, Removable::Corrupted).await? {
                 Outcome::Committed { revision } => print(&RemovalReport {
                     removed: key,
                     revision: revision.0,
                 }),
                 // Another client changed or removed the key meanwhile, so the corrupt value is gone.
-                Outcome::Conflict { .. } => Err(StoreError::NotDamaged.into()),
+                Outcome::Conflict { .. } => Err(StoreError::NotCorrupted.into()),
             }
         }
         StorageCommand::Migrate(store) => migrate::run(self::options(store, encryption)?, options, bar).await,
@@ -297,9 +297,9 @@ struct RemovalReport<'a> {
     revision: u64,
 }
 
-fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<RemovalReport<'a>, CommandError> {
+fn remove_corrupted<'a>(store: &RocksStore, key: &'a str) -> Result<RemovalReport<'a>, CommandError> {
     let parsed = Key::parse(key).map_err(StoreError::from)?;
-    let removal = store.remove_damaged(&parsed, Removable::Damaged);
+    let removal = store.remove_corrupted(&parsed, Removable::Corrupted);
     match tokio::runtime::Handle::current().block_on(removal)? {
         Outcome::Committed { revision } => Ok(RemovalReport {
             removed: key,
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn remove_damaged_removes_only_damaged_values() {
+    async fn remove_corrupted_removes_only_corrupted_values() {
         let folder = tempfile::TempDir::new().unwrap();
         let seal = Arc::new(CorruptingSeal::default());
         let options = || Options {
@@ -509,7 +509,7 @@ mod tests {
         ] {
             let outcome = remove(folder.path(), key(name).as_str()).await;
             assert_eq!(outcome.is_ok(), is_removed, "{name}: {outcome:?}");
-            let refused = matches!(outcome, Err(CommandError::Store(StoreError::NotDamaged)));
+            let refused = matches!(outcome, Err(CommandError::Store(StoreError::NotCorrupted)));
             assert_eq!(refused, !is_removed, "{name}");
         }
         assert!(matches!(
@@ -517,7 +517,7 @@ mod tests {
             Err(CommandError::Store(StoreError::Key(_)))
         ));
         let (store, opened) = RocksStore::open(options()).unwrap();
-        assert!(opened.damaged.is_empty());
+        assert!(opened.corrupted.is_empty());
         assert!(store.get(&key("whole")).await.unwrap().entry.is_some());
         assert!(store.get(&key("damaged")).await.unwrap().entry.is_none());
     }

@@ -10,12 +10,12 @@ use crate::{KeyError, Revision};
 #[derive(Debug, Error)]
 pub enum StoreError {
     /// The revision is older than what is kept: start over from the newest state.
-    #[error("revision {requested} is compacted, the oldest kept is {floor}")]
+    #[error("revision {requested} is compacted, the oldest kept is {compaction_revision}")]
     Compacted {
         /// The requested revision.
         requested: Revision,
         /// The oldest revision that can be served.
-        floor: Revision,
+        compaction_revision: Revision,
     },
     /// The revision has not been assigned yet.
     #[error("revision {requested} is in the future, current is {current}")]
@@ -62,16 +62,16 @@ pub enum StoreError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// [`Store::remove_damaged`](crate::Store::remove_damaged) of a key that is absent or whose value can be read.
+    /// [`Store::remove_corrupted`](crate::Store::remove_corrupted) of a key that is absent or whose value can be read.
     #[error("the value of the key is not corrupted")]
-    NotDamaged,
+    NotCorrupted,
     /// A key is malformed.
     #[error("malformed key")]
     Key(#[from] KeyError),
     /// A stored value failed its checks. It is named so that it can be removed or restored.
     #[error("stored data of {key} is corrupted: {reason}")]
     Corrupt {
-        /// The key, or the file, that is damaged.
+        /// The key, or the file, that is corrupted.
         key: String,
         /// What is wrong, for people.
         reason: String,

@@ -49,7 +49,7 @@ pub enum ExportError {
     },
     /// An export has changed since it was written.
     #[error("{path} is corrupted: {what}. Use another one")]
-    Damaged {
+    Corrupted {
         /// The file.
         path: PathBuf,
         /// What was found.
@@ -273,7 +273,7 @@ pub(crate) struct ExportReader {
 impl ExportReader {
     /// Opens a file and reads its header. `seal` opens its values.
     pub(crate) fn open(path: &Path, seal: &Arc<dyn Seal>) -> Result<Self, ExportError> {
-        let damaged = |what: &str| ExportError::Damaged {
+        let corrupted = |what: &str| ExportError::Corrupted {
             path: path.to_owned(),
             what: what.to_owned(),
         };
@@ -282,7 +282,7 @@ impl ExportReader {
         let mut magic = vec![0; MAGIC.len()];
         input.read_exact(&mut magic).map_err(at(path))?;
         if magic != MAGIC {
-            return Err(damaged("it does not begin like an export"));
+            return Err(corrupted("it does not begin like an export"));
         }
         let header: ExportHeader = read_frame(&mut input).map_err(at(path))?;
         if header.format > FORMAT {
@@ -291,7 +291,8 @@ impl ExportReader {
                 found: header.format,
             });
         }
-        let source = Uuid::parse_str(&header.store_uuid).map_err(|_| damaged("its header names no store"))?;
+        let source =
+            Uuid::parse_str(&header.store_uuid).map_err(|_| corrupted("its header names no store"))?;
         Ok(Self {
             path: path.to_owned(),
             input,
@@ -305,8 +306,8 @@ impl ExportReader {
         })
     }
 
-    fn damaged(&self, what: &str) -> ExportError {
-        ExportError::Damaged {
+    fn corrupted(&self, what: &str) -> ExportError {
+        ExportError::Corrupted {
             path: self.path.clone(),
             what: what.to_owned(),
         }
@@ -318,16 +319,16 @@ impl ExportReader {
             let digest = self.input.digest();
             let trailer: ExportTrailer = read_frame(&mut self.input).map_err(at(&self.path))?;
             if trailer.count != self.count || trailer.sha256 != digest.as_slice() {
-                return Err(self.damaged("its content does not match its trailer"));
+                return Err(self.corrupted("its content does not match its trailer"));
             }
             return Ok(None);
         }
         self.left -= 1;
         let record: ExportRecord = read_frame(&mut self.input).map_err(at(&self.path))?;
         if record.key <= self.last {
-            return Err(self.damaged("its objects are not in order"));
+            return Err(self.corrupted("its objects are not in order"));
         }
-        let key = Key::parse(&record.key).map_err(|_| self.damaged("it contains a malformed key"))?;
+        let key = Key::parse(&record.key).map_err(|_| self.corrupted("it contains a malformed key"))?;
         let value = if record.sealed.is_empty() {
             Value {
                 bytes: record.value,
@@ -337,14 +338,14 @@ impl ExportReader {
         } else {
             match self.records.unplaced_value(&key, &record.sealed) {
                 Ok(value) => value,
-                Err(error) if error.is_damage() => {
-                    return Err(self.damaged(&format!("the value of {key}: {error}")));
+                Err(error) if error.is_corruption() => {
+                    return Err(self.corrupted(&format!("the value of {key}: {error}")));
                 }
                 Err(error) => return Err(sealed(&self.path, key.as_str())(error)),
             }
         };
         if value.bytes.len() > Value::MAX_BYTES {
-            return Err(self.damaged("it contains a value that is too large"));
+            return Err(self.corrupted("it contains a value that is too large"));
         }
         self.last = record.key;
         Ok(Some((key, value)))

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use crate::sync::lock;
 use crate::{
-    At, Damaged, Entry, Event, EventKind, Events, Floors, Found, Health, Key, KeyRange, Limit, Outcome, Page,
-    Removable, Revision, Scan, Signal, Store, StoreError, Transaction, Unread, Value,
+    At, CompactionRevisions, Corrupted, Entry, Event, EventKind, Events, Found, Health, Key, KeyRange, Limit,
+    Outcome, Page, Removable, Revision, Scan, Signal, Store, StoreError, Transaction, Unread, Value,
 };
 
 /// A store without persistence. Clones share it.
@@ -41,7 +41,7 @@ struct Model {
     /// The event of every kept revision.
     log: BTreeMap<Revision, Event>,
     revision: Revision,
-    floors: Floors,
+    compaction_revisions: CompactionRevisions,
     progress_requests: u64,
     is_closed: bool,
     is_full: bool,
@@ -73,7 +73,7 @@ impl MemoryStore {
             keys: BTreeMap::new(),
             log: BTreeMap::new(),
             revision,
-            floors: Floors {
+            compaction_revisions: CompactionRevisions {
                 listable_from: revision,
                 watchable_from: revision,
             },
@@ -96,7 +96,7 @@ impl MemoryStore {
     }
 
     /// Makes the value of `key` unreadable, as if its bytes had failed a checksum.
-    pub fn damage(&self, key: &Key) {
+    pub fn corruption(&self, key: &Key) {
         let mut model = self.shared.lock();
         let newest = model.keys.get_mut(key).and_then(|versions| versions.last_mut());
         if let Some(entry) = newest.and_then(|version| version.entry.as_mut()) {
@@ -132,7 +132,7 @@ impl Shared {
     }
 }
 
-fn damaged(key: &Key) -> StoreError {
+fn corrupted(key: &Key) -> StoreError {
     StoreError::Corrupt {
         key: key.to_string(),
         reason: "its value was corrupted".to_owned(),
@@ -171,20 +171,20 @@ impl Model {
         Ok(())
     }
 
-    fn is_damaged(&self, key: &Key) -> bool {
+    fn is_corrupted(&self, key: &Key) -> bool {
         self.current(key).is_some_and(|entry| entry.value.is_unreadable())
     }
 
     fn check_readable(&self, key: &Key) -> Result<(), StoreError> {
-        if self.is_damaged(key) {
-            return Err(damaged(key));
+        if self.is_corrupted(key) {
+            return Err(corrupted(key));
         }
         Ok(())
     }
 
-    fn remove_damaged(&mut self, key: &Key) -> Result<Outcome, StoreError> {
-        if !self.is_damaged(key) {
-            return Err(StoreError::NotDamaged);
+    fn remove_corrupted(&mut self, key: &Key) -> Result<Outcome, StoreError> {
+        if !self.is_corrupted(key) {
+            return Err(StoreError::NotCorrupted);
         }
         Ok(self.commit(key.clone(), None))
     }
@@ -222,12 +222,14 @@ impl Model {
     fn scan(&self, range: &KeyRange, at: At, page: &Page) -> Result<Scan, StoreError> {
         let revision = match at {
             At::Latest => self.revision,
-            At::Exactly(revision) => self.floors.check_listable(revision, self.revision)?,
+            At::Exactly(revision) => self
+                .compaction_revisions
+                .check_listable(revision, self.revision)?,
         };
         let mut scan = Scan {
             revision,
             entries: Vec::new(),
-            damaged: Vec::new(),
+            corrupted: Vec::new(),
             more: false,
         };
         let Some(bounds) = range.bounds_after(&page.after) else {
@@ -239,17 +241,17 @@ impl Model {
                 continue;
             };
             if entry.value.is_unreadable() {
-                match page.damaged {
-                    Damaged::Refuse => return Err(damaged(key)),
-                    Damaged::SetApart => scan.damaged.push((key.clone(), Unread::Damaged)),
+                match page.corrupted {
+                    Corrupted::Refuse => return Err(corrupted(key)),
+                    Corrupted::SetApart => scan.corrupted.push((key.clone(), Unread::Corrupted)),
                 }
                 continue;
             }
             if page.limit != 0 && scan.entries.len() == page.limit {
                 scan.more = true;
-                // Damaged keys after the last entry belong to the next page.
+                // Corrupted keys after the last entry belong to the next page.
                 if let Some((last, _)) = scan.entries.last() {
-                    scan.damaged.retain(|(key, _)| key < last);
+                    scan.corrupted.retain(|(key, _)| key < last);
                 }
                 break;
             }
@@ -265,11 +267,13 @@ impl Model {
                 current: self.revision,
             });
         }
-        let floor = through.next();
-        self.floors.listable_from = self.floors.listable_from.max(floor);
-        self.floors.watchable_from = self.floors.watchable_from.max(floor);
-        self.log = self.log.split_off(&self.floors.watchable_from);
-        let listable_from = self.floors.listable_from;
+        let compaction_revision = through.next();
+        self.compaction_revisions.listable_from =
+            self.compaction_revisions.listable_from.max(compaction_revision);
+        self.compaction_revisions.watchable_from =
+            self.compaction_revisions.watchable_from.max(compaction_revision);
+        self.log = self.log.split_off(&self.compaction_revisions.watchable_from);
+        let listable_from = self.compaction_revisions.listable_from;
         self.keys.retain(|_, versions| {
             let kept_from = versions.iter().rposition(|version| version.at <= listable_from);
             versions.drain(..kept_from.unwrap_or(0));
@@ -305,8 +309,8 @@ impl Store for MemoryStore {
         self.shared.open()?.scan(range, at, &page)
     }
 
-    async fn remove_damaged(&self, key: &Key, _: Removable) -> Result<Outcome, StoreError> {
-        let outcome = self.shared.open()?.remove_damaged(key);
+    async fn remove_corrupted(&self, key: &Key, _: Removable) -> Result<Outcome, StoreError> {
+        let outcome = self.shared.open()?.remove_corrupted(key);
         self.shared.tick();
         outcome
     }
@@ -314,7 +318,9 @@ impl Store for MemoryStore {
     async fn watch(&self, range: &KeyRange, first: Revision) -> Result<MemoryEvents, StoreError> {
         let pulse = self.shared.pulse.subscribe();
         let model = self.shared.open()?;
-        model.floors.check_watchable(first, model.revision)?;
+        model
+            .compaction_revisions
+            .check_watchable(first, model.revision)?;
         Ok(MemoryEvents {
             shared: Arc::clone(&self.shared),
             pulse,
@@ -340,8 +346,8 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn floors(&self) -> Floors {
-        self.shared.lock().floors
+    fn compaction_revisions(&self) -> CompactionRevisions {
+        self.shared.lock().compaction_revisions
     }
 
     fn health(&self) -> Health {
@@ -372,9 +378,9 @@ impl MemoryEvents {
         if model.is_closed {
             return Poll::Closed;
         }
-        if self.delivered.next() < model.floors.watchable_from {
+        if self.delivered.next() < model.compaction_revisions.watchable_from {
             self.has_ended = true;
-            return Poll::Ready(Signal::Compacted(model.floors.watchable_from));
+            return Poll::Ready(Signal::Compacted(model.compaction_revisions.watchable_from));
         }
         let mut following = model.log.range(self.delivered.next()..);
         if let Some((revision, event)) = following.find(|(_, event)| self.range.contains(event.key.as_str()))
@@ -415,7 +421,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_damaged_value_is_refused_set_apart_and_removed() {
+    async fn a_corrupted_value_is_refused_set_apart_and_removed() {
         let store = MemoryStore::new();
         let key = |name: &str| Key::new("g", "things", "n", name).unwrap();
         let value = |text: &'static str| Value {
@@ -427,7 +433,7 @@ mod tests {
             let create = Transaction::create(key(name), value("x"));
             store.transact(create).await.unwrap();
         }
-        store.damage(&key("one"));
+        store.corruption(&key("one"));
         let range = KeyRange::resource("g", "things");
         let refused = [
             store.get(&key("one")).await.map(drop),
@@ -449,21 +455,21 @@ mod tests {
             assert!(matches!(result, Err(StoreError::Corrupt { .. })), "{result:?}");
         }
         let apart = Page {
-            damaged: Damaged::SetApart,
+            corrupted: Corrupted::SetApart,
             ..Page::default()
         };
         let scan = store.scan(&range, At::Latest, apart).await.unwrap();
         assert_eq!(
-            (scan.entries.len(), scan.damaged),
-            (1, vec![(key("one"), Unread::Damaged)])
+            (scan.entries.len(), scan.corrupted),
+            (1, vec![(key("one"), Unread::Corrupted)])
         );
 
         for other in ["two", "three"] {
-            let result = store.remove_damaged(&key(other), Removable::Damaged).await;
-            assert!(matches!(result, Err(StoreError::NotDamaged)), "{result:?}");
+            let result = store.remove_corrupted(&key(other), Removable::Corrupted).await;
+            assert!(matches!(result, Err(StoreError::NotCorrupted)), "{result:?}");
         }
         store
-            .remove_damaged(&key("one"), Removable::Damaged)
+            .remove_corrupted(&key("one"), Removable::Corrupted)
             .await
             .unwrap();
         assert_eq!(store.get(&key("one")).await.unwrap().entry, None);

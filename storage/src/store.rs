@@ -7,7 +7,7 @@
 //! - *strictly serializable*: transactions, gets, scans at [`At::Latest`];
 //! - *exact past*: a scan at a revision equals the state right after it, on every page;
 //! - *watch*: ordered, unique, reliable, resumable;
-//! - *refuse, do not guess*: damage is reported, never served as an empty result.
+//! - *refuse, do not guess*: corruption is reported, never served as an empty result.
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -263,33 +263,33 @@ pub struct Page {
     /// At most this many entries; 0: all.
     pub limit: usize,
     /// How keys whose value cannot be read are treated.
-    pub damaged: Damaged,
+    pub corrupted: Corrupted,
 }
 
 /// How a scan treats keys whose value cannot be read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Damaged {
+pub enum Corrupted {
     /// Fail the whole scan with [`StoreError::Corrupt`] or [`StoreError::Sealed`]: a list must not have invisible holes.
     #[default]
     Refuse,
-    /// Return their keys in [`Scan::damaged`] and go on.
+    /// Return their keys in [`Scan::corrupted`] and go on.
     SetApart,
 }
 
-/// Which values [`Store::remove_damaged`] removes.
+/// Which values [`Store::remove_corrupted`] removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removable {
-    /// Damaged ones. One that is sealed and does not open is kept: its key may come back.
-    Damaged,
+    /// Corrupted ones. One that is sealed and does not open is kept: its key may come back.
+    Corrupted,
     /// Sealed ones that do not open, too: whoever asks gives their key up.
-    DamagedOrSealed,
+    CorruptedOrSealed,
 }
 
 /// Why a stored value cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unread {
     /// It failed its checks.
-    Damaged,
+    Corrupted,
     /// It is sealed and does not open, for this reason. It may later.
     Sealed(Arc<str>),
 }
@@ -300,7 +300,7 @@ impl Unread {
     pub fn error(&self, key: &Key) -> StoreError {
         let key = key.to_string();
         match self {
-            Self::Damaged => StoreError::Corrupt {
+            Self::Corrupted => StoreError::Corrupt {
                 key,
                 reason: "its value fails its checks".to_owned(),
             },
@@ -315,7 +315,7 @@ impl Unread {
     #[must_use]
     pub fn of(error: &StoreError) -> Option<Self> {
         match error {
-            StoreError::Corrupt { .. } => Some(Self::Damaged),
+            StoreError::Corrupt { .. } => Some(Self::Corrupted),
             StoreError::Sealed { reason, .. } => Some(Self::Sealed(reason.as_str().into())),
             _ => None,
         }
@@ -329,8 +329,8 @@ pub struct Scan {
     pub revision: Revision,
     /// The entries, ordered by key.
     pub entries: Vec<(Key, Entry)>,
-    /// With [`Damaged::SetApart`], the keys within the page whose value cannot be read, ordered, and why.
-    pub damaged: Vec<(Key, Unread)>,
+    /// With [`Corrupted::SetApart`], the keys within the page whose value cannot be read, ordered, and why.
+    pub corrupted: Vec<(Key, Unread)>,
     /// Whether entries follow beyond the limit.
     pub more: bool,
 }
@@ -381,18 +381,18 @@ pub trait Events: Send + 'static {
 
 /// The oldest revisions that can be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Floors {
+pub struct CompactionRevisions {
     /// Oldest revision [`At::Exactly`] can show.
     pub listable_from: Revision,
     /// Oldest `first` a watch can start from.
     pub watchable_from: Revision,
 }
 
-impl Floors {
+impl CompactionRevisions {
     /// Whether the state right after `revision` can be shown by a store that is at `current`.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] below the floor, [`StoreError::Future`] beyond current.
+    /// [`StoreError::Compacted`] below the compaction revision, [`StoreError::Future`] beyond current.
     pub fn check_listable(&self, revision: Revision, current: Revision) -> Result<Revision, StoreError> {
         if revision > current {
             return Err(StoreError::Future {
@@ -403,7 +403,7 @@ impl Floors {
         if revision < self.listable_from {
             return Err(StoreError::Compacted {
                 requested: revision,
-                floor: self.listable_from,
+                compaction_revision: self.listable_from,
             });
         }
         Ok(revision)
@@ -412,7 +412,7 @@ impl Floors {
     /// Whether a watch can start with `first` on a store that is at `current`.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] below the floor, [`StoreError::Future`] beyond current + 1.
+    /// [`StoreError::Compacted`] below the compaction revision, [`StoreError::Future`] beyond current + 1.
     pub fn check_watchable(&self, first: Revision, current: Revision) -> Result<(), StoreError> {
         if first > current.next() {
             return Err(StoreError::Future {
@@ -423,7 +423,7 @@ impl Floors {
         if first < self.watchable_from {
             return Err(StoreError::Compacted {
                 requested: first,
-                floor: self.watchable_from,
+                compaction_revision: self.watchable_from,
             });
         }
         Ok(())
@@ -487,9 +487,9 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Removes a key whose value cannot be read; no other call can. The event holds [`Value::unreadable`].
     ///
     /// # Errors
-    /// [`StoreError::NotDamaged`] for a key whose value can be read, or that is absent; [`StoreError::Sealed`] for one that is
+    /// [`StoreError::NotCorrupted`] for a key whose value can be read, or that is absent; [`StoreError::Sealed`] for one that is
     /// sealed and does not open, unless `which` includes those.
-    fn remove_damaged(
+    fn remove_corrupted(
         &self,
         key: &Key,
         which: Removable,
@@ -498,7 +498,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Delivers every change of the range with a revision of at least `first`, in order.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] below the floor, [`StoreError::Future`] beyond current + 1.
+    /// [`StoreError::Compacted`] below the compaction revision, [`StoreError::Future`] beyond current + 1.
     fn watch(
         &self,
         range: &KeyRange,
@@ -523,7 +523,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn compact(&self, through: Revision) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// The oldest revisions that can be listed and watched.
-    fn floors(&self) -> Floors;
+    fn compaction_revisions(&self) -> CompactionRevisions;
 
     /// Which operations the store serves.
     fn health(&self) -> Health;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use drydock_client::GROUP;
 use drydock_proto::kinds::evictionhook;
 use drydock_storage::{
-    At, Damaged, Entry, Key, KeyRange, Outcome, Page, Removable, Revision, Store, StoreError, Transaction,
+    At, Corrupted, Entry, Key, KeyRange, Outcome, Page, Removable, Revision, Store, StoreError, Transaction,
     Value,
 };
 use futures_util::FutureExt as _;
@@ -186,7 +186,7 @@ impl<S: Store> NamespaceRecords<S> {
             // namespace's objects are kept.
             Err(StoreError::Corrupt { .. } | StoreError::Sealed { .. }) => {
                 self.store
-                    .remove_damaged(&key, Removable::DamagedOrSealed)
+                    .remove_corrupted(&key, Removable::CorruptedOrSealed)
                     .await?;
                 self.store.get(&key).await?
             }
@@ -297,11 +297,11 @@ impl<S: Store> NamespaceRecords<S> {
             let page = Page {
                 after: after.clone(),
                 limit: PAGE_SIZE,
-                damaged: Damaged::SetApart,
+                corrupted: Corrupted::SetApart,
             };
             let scan = self.store.scan(range, At::Latest, page).await?;
             let read = scan.entries.into_iter().map(|(key, entry)| (key, Some(entry)));
-            for (key, entry) in read.chain(scan.damaged.into_iter().map(|(key, _)| (key, None))) {
+            for (key, entry) in read.chain(scan.corrupted.into_iter().map(|(key, _)| (key, None))) {
                 after = after.max(key.as_str().to_owned());
                 visit(key, entry);
             }

@@ -7,8 +7,8 @@ use drydock_storage::etcd::{EtcdEvents, EtcdNotice, EtcdStore};
 use drydock_storage::memory::{MemoryEvents, MemoryStore};
 use drydock_storage::rocks::{RocksEvents, RocksStore};
 use drydock_storage::{
-    At, Events, Floors, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Signal,
-    Store, StoreError, Transaction,
+    At, CompactionRevisions, Events, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan,
+    Signal, Store, StoreError, Transaction,
 };
 use prometheus_client::registry::Registry;
 use tokio::sync::broadcast;
@@ -70,8 +70,8 @@ impl Store for ServerStore {
         of!(self, store => store.scan(range, at, page).await)
     }
 
-    async fn remove_damaged(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
-        of!(self, store => store.remove_damaged(key, which).await)
+    async fn remove_corrupted(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
+        of!(self, store => store.remove_corrupted(key, which).await)
     }
 
     async fn watch(&self, range: &KeyRange, first: Revision) -> Result<ServerEvents, StoreError> {
@@ -98,8 +98,8 @@ impl Store for ServerStore {
         of!(self, store => store.compact(through).await)
     }
 
-    fn floors(&self) -> Floors {
-        of!(self, store => store.floors())
+    fn compaction_revisions(&self) -> CompactionRevisions {
+        of!(self, store => store.compaction_revisions())
     }
 
     fn health(&self) -> Health {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_storage::{At, Damaged, Key, Page as ScanPage, Revision, Store, StoreError};
+use drydock_storage::{At, Corrupted, Key, Page as ScanPage, Revision, Store, StoreError};
 
 use super::metrics::CheckResult;
 use super::parts::CacheParts;
@@ -67,11 +67,11 @@ async fn first_difference<S: Store>(
         let page = ScanPage {
             after: after.clone(),
             limit: SCAN_PAGE,
-            damaged: Damaged::SetApart,
+            corrupted: Corrupted::SetApart,
         };
         let scan = source.store.scan(&source.range, At::Exactly(root.revision), page);
         let scan = scan.await?;
-        unreadable.extend(scan.damaged.into_iter().map(|(key, _)| key));
+        unreadable.extend(scan.corrupted.into_iter().map(|(key, _)| key));
         // Skips cached objects whose stored value has become unreadable, because they cannot be compared.
         let mut next = |until: Option<&Key>| loop {
             let object = cached.next_if(|object| until.is_none_or(|key| object.key() <= key))?;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drydock_storage::{At, Damaged, Key, KeyRange, Page as ScanPage, Store, StoreError};
+use drydock_storage::{At, Corrupted, Key, KeyRange, Page as ScanPage, Store, StoreError};
 
 use super::error::ReadError;
 use super::object::CachedObject;
@@ -63,7 +63,7 @@ pub(super) async fn list<S: Store>(
     let page = ScanPage {
         after: String::new(),
         limit: query.limit.min(MAX_PAGE),
-        damaged: Damaged::Refuse,
+        corrupted: Corrupted::Refuse,
     };
     let scan = cache.source.store.scan(&range, at, page).await;
     let scan = scan.map_err(|error| match error {
@@ -72,7 +72,7 @@ pub(super) async fn list<S: Store>(
         }
         StoreError::Compacted {
             requested,
-            floor: compaction_revision,
+            compaction_revision,
         } => cache.expired(requested, compaction_revision),
         StoreError::Sealed { key, reason } => match Key::parse(&key) {
             Ok(key) => ReadError::Undecryptable(vec![(key, reason.into())]),

@@ -137,7 +137,7 @@ impl<S: Store> Feeder<S> {
         let mut first = None;
         for (key, unread) in &*root.unreadable {
             match unread {
-                Unread::Damaged => self.log_corrupt_value(key),
+                Unread::Corrupted => self.log_corrupt_value(key),
                 Unread::Sealed(reason) => {
                     sealed += 1;
                     first.get_or_insert((key, reason));
@@ -386,7 +386,7 @@ impl<S: Store> Feeder<S> {
                 && !root.unreadable.contains_key(&key)
             {
                 match &unread {
-                    Unread::Damaged => self.log_corrupt_value(&key),
+                    Unread::Corrupted => self.log_corrupt_value(&key),
                     Unread::Sealed(reason) => tracing::error!(
                         resource = self.cache.source.resource,
                         %key,

@@ -136,7 +136,7 @@ impl<S: Store> CacheReader<S> {
     /// when too many past states are being read from the store; the store's errors.
     pub(super) async fn exactly(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         let newest = self.not_older_than(revision).await?;
-        let oldest = self.parts.source.store.floors().listable_from;
+        let oldest = self.parts.source.store.compaction_revisions().listable_from;
         if revision < oldest {
             return Err(self.parts.expired(revision, oldest));
         }
@@ -198,7 +198,7 @@ impl<S: Store> CacheReader<S> {
         let root = root.map_err(|error| match error {
             StoreError::Compacted {
                 requested,
-                floor: compaction_revision,
+                compaction_revision,
             } => parts.expired(requested, compaction_revision),
             error => error.into(),
         })?;

@@ -72,12 +72,12 @@ impl Root {
                     undecryptable.push((key.clone(), Arc::clone(reason)));
                 }
                 Unread::Sealed(_) => break,
-                Unread::Damaged => first_corrupt = first_corrupt.or(Some(key)),
+                Unread::Corrupted => first_corrupt = first_corrupt.or(Some(key)),
             }
         }
         match first_corrupt {
             _ if !undecryptable.is_empty() => Err(ReadError::Undecryptable(undecryptable)),
-            Some(key) => Err(Unread::Damaged.error(key).into()),
+            Some(key) => Err(Unread::Corrupted.error(key).into()),
             None => Ok(()),
         }
     }
@@ -147,7 +147,7 @@ mod tests {
     /// Regression test: an object whose value is corrupt now was absent or intact at an earlier revision. The state at that
     /// revision must be readable.
     #[test]
-    fn a_past_state_rebuilt_from_events_is_readable_whatever_is_damaged_now() {
+    fn a_past_state_rebuilt_from_events_is_readable_whatever_is_corrupted_now() {
         let key = Key::new("g", "things", "n", "one").unwrap();
         let entry = Entry {
             value: Value {
@@ -162,7 +162,7 @@ mod tests {
             SelectableAttributes::default()
         }));
         let mut root = Root::empty(Revision(5));
-        root.unreadable = Arc::new([(key, Unread::Damaged)].into());
+        root.unreadable = Arc::new([(key, Unread::Corrupted)].into());
         for state in [None, Some(Arc::clone(&object))] {
             let past = root.changed(Revision(2), [(Some(&object), &state)].into_iter());
             assert!(past.unreadable.is_empty());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drydock_storage::{
-    At, Damaged, Entry, Key, KeyRange, Page as ScanPage, Revision, Scan, Store, StoreError,
+    At, Corrupted, Entry, Key, KeyRange, Page as ScanPage, Revision, Scan, Store, StoreError,
 };
 
 use super::config::CacheConfig;
@@ -58,7 +58,7 @@ impl<S: Store> StoreSource<S> {
             for (key, entry) in scan.entries {
                 builder.push(Arc::new(self.object(key, entry)));
             }
-            unreadable.extend(scan.damaged);
+            unreadable.extend(scan.corrupted);
             let Some(last) = last.filter(|_| scan.more) else {
                 break;
             };
@@ -77,7 +77,7 @@ impl<S: Store> StoreSource<S> {
             // That page is usable only if nothing was written since the first page.
             Err(StoreError::Compacted {
                 requested,
-                floor: compaction_revision,
+                compaction_revision,
             }) if at == At::Latest => {
                 let scan = self.store.scan(&self.range, At::Latest, page).await?;
                 if scan.revision == revision {
@@ -85,7 +85,7 @@ impl<S: Store> StoreSource<S> {
                 } else {
                     Err(StoreError::Compacted {
                         requested,
-                        floor: compaction_revision,
+                        compaction_revision,
                     })
                 }
             }
@@ -102,6 +102,6 @@ fn page(at: At, after: String) -> ScanPage {
             At::Latest => SCAN_PAGE,
             At::Exactly(_) => 0,
         },
-        damaged: Damaged::SetApart,
+        corrupted: Corrupted::SetApart,
     }
 }

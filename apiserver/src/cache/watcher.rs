@@ -221,7 +221,7 @@ impl<S: Store> Watcher<S> {
         if let Some(end) = self.outdated_error() {
             return Some(end);
         }
-        let oldest = self.parts.source.store.floors().watchable_from;
+        let oldest = self.parts.source.store.compaction_revisions().watchable_from;
         (self.progress.seen.next() < oldest).then(|| self.expired(oldest))
     }
 
@@ -499,8 +499,7 @@ impl<S: Store> Watcher<S> {
             Ok(ReplaySignal::Signal(signal, permit)) => (signal, permit),
             Ok(ReplaySignal::Nothing) => return Step::Again,
             Err(StoreError::Compacted {
-                floor: compaction_revision,
-                ..
+                compaction_revision, ..
             }) => {
                 self.expire(self.expired(compaction_revision));
                 return Step::Again;

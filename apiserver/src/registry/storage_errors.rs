@@ -62,7 +62,7 @@ impl From<StoreError> for ApiError {
             StoreError::TooLarge { limit, .. } => {
                 Self::too_large(format!("Request entity too large: limit is {limit}"))
             }
-            StoreError::NotDamaged | StoreError::Key(_) => {
+            StoreError::NotCorrupted | StoreError::Key(_) => {
                 Self::internal("the storage rejected a malformed write")
             }
             StoreError::Corrupt { key, .. } => {
@@ -166,7 +166,7 @@ mod tests {
             "limit is 5",
             0,
         );
-        let (requested, current, floor) = (Revision(9), Revision(5), Revision(10));
+        let (requested, current, compaction_revision) = (Revision(9), Revision(5), Revision(10));
         check(
             StoreError::Future { requested, current },
             504,
@@ -175,7 +175,10 @@ mod tests {
             1,
         );
         check(
-            StoreError::Compacted { requested, floor },
+            StoreError::Compacted {
+                requested,
+                compaction_revision,
+            },
             410,
             "Expired",
             LIST_TOO_OLD,

@@ -4,23 +4,31 @@ use super::{Backend, change_summary, create, delete, entry, key, next, scan_all,
 use crate::{At, EventKind, Page, Revision, Signal, Store, StoreError};
 
 /// A repeated compaction changes nothing.
-pub async fn floors_rise_and_never_fall<B: Backend>(backend: &B) {
+pub async fn compaction_revisions_rise_and_never_fall<B: Backend>(backend: &B) {
     let store = backend.open().await;
     for name in ["one", "two", "three"] {
         create(&store, &key("a", name), "x").await;
     }
-    assert!(store.floors().listable_from <= Revision::INITIAL);
-    assert!(store.floors().watchable_from <= Revision(2));
-    for (through, floor) in [(2, 3), (3, 4), (2, 4)] {
+    assert!(store.compaction_revisions().listable_from <= Revision::INITIAL);
+    assert!(store.compaction_revisions().watchable_from <= Revision(2));
+    for (through, compaction_revision) in [(2, 3), (3, 4), (2, 4)] {
         store.compact(Revision(through)).await.unwrap();
-        let floors = store.floors();
-        assert_eq!(floors.listable_from, Revision(floor), "through {through}");
-        assert_eq!(floors.watchable_from, Revision(floor), "through {through}");
+        let compaction_revisions = store.compaction_revisions();
+        assert_eq!(
+            compaction_revisions.listable_from,
+            Revision(compaction_revision),
+            "through {through}"
+        );
+        assert_eq!(
+            compaction_revisions.watchable_from,
+            Revision(compaction_revision),
+            "through {through}"
+        );
     }
 }
 
-/// The error names the floor.
-pub async fn the_past_below_the_floor_is_gone<B: Backend>(backend: &B) {
+/// The error names the compaction revision.
+pub async fn the_past_below_the_compaction_revision_is_gone<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let one = key("a", "one");
     let r2 = create(&store, &one, "1").await;
@@ -28,21 +36,29 @@ pub async fn the_past_below_the_floor_is_gone<B: Backend>(backend: &B) {
     let r4 = update(&store, &one, r3, "3").await;
     store.compact(r3).await.unwrap();
     let refused = store.scan(&things(), At::Exactly(r3), Page::default()).await;
-    let Err(StoreError::Compacted { requested, floor }) = refused else {
+    let Err(StoreError::Compacted {
+        requested,
+        compaction_revision,
+    }) = refused
+    else {
         panic!("{refused:?}");
     };
-    assert_eq!((requested, floor), (r3, r4));
+    assert_eq!((requested, compaction_revision), (r3, r4));
     let refused = store.watch(&things(), r3).await.map(|_| ());
-    let Err(StoreError::Compacted { requested, floor }) = refused else {
+    let Err(StoreError::Compacted {
+        requested,
+        compaction_revision,
+    }) = refused
+    else {
         panic!("{refused:?}");
     };
-    assert_eq!((requested, floor), (r3, r4));
+    assert_eq!((requested, compaction_revision), (r3, r4));
     let scan = scan_all(&store, &things(), At::Exactly(r4)).await;
     assert_eq!(scan.entries, [(one, entry("3", r2, r4))]);
 }
 
 /// A watch opened exactly there delivers it (etcd#19179).
-pub async fn the_record_at_the_floor_is_watched<B: Backend>(backend: &B) {
+pub async fn the_record_at_the_compaction_revision_is_watched<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let one = key("a", "one");
     let r2 = create(&store, &one, "1").await;
@@ -60,8 +76,8 @@ pub async fn the_record_at_the_floor_is_watched<B: Backend>(backend: &B) {
     );
 }
 
-/// Compaction does not drop a deletion at the floor (etcd#18089, etcd#19179).
-pub async fn a_deletion_at_the_floor_is_watched<B: Backend>(backend: &B) {
+/// Compaction does not drop a deletion at the compaction revision (etcd#18089, etcd#19179).
+pub async fn a_deletion_at_the_compaction_revision_is_watched<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let one = key("a", "one");
     let r2 = create(&store, &one, "1").await;
@@ -129,7 +145,7 @@ pub async fn compaction_of_the_future_is_refused<B: Backend>(backend: &B) {
     assert!(matches!(refused, Err(StoreError::Future { .. })), "{refused:?}");
 }
 
-/// With the floor as its last signal, and without a gap.
+/// With the compaction revision as its last signal, and without a gap.
 pub async fn a_watch_left_behind_ends<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let mut events = store.watch(&things(), Revision(2)).await.unwrap();

@@ -166,7 +166,7 @@ macro_rules! conformance_suite {
             transactions: create_is_read_back, create_of_an_existing_key_conflicts,
                 update_needs_the_newest_revision, delete_needs_the_newest_revision,
                 recreation_starts_anew, an_absent_key_is_not_updated_or_deleted,
-                a_readable_value_is_not_removed_as_damaged,
+                a_readable_value_is_not_removed_as_corrupted,
                 too_large_values_are_refused, empty_values_are_values, concurrent_creates_take_dense_revisions,
                 of_concurrent_creates_one_wins, many_transactions_take_a_revision_each,
                 one_refusal_among_many_stops_no_other, a_closed_store_refuses_everything;
@@ -179,8 +179,8 @@ macro_rules! conformance_suite {
                 a_watch_sees_only_its_range, progress_follows_foreign_writes, progress_comes_when_asked_for,
                 a_watch_resumes_without_gap, a_slow_reader_misses_nothing, closing_ends_watches,
                 many_watches_see_the_same;
-            compaction: floors_rise_and_never_fall, the_past_below_the_floor_is_gone,
-                the_record_at_the_floor_is_watched, a_deletion_at_the_floor_is_watched,
+            compaction: compaction_revisions_rise_and_never_fall, the_past_below_the_compaction_revision_is_gone,
+                the_record_at_the_compaction_revision_is_watched, a_deletion_at_the_compaction_revision_is_watched,
                 compaction_keeps_live_keys, compaction_takes_no_revision,
                 compaction_of_a_deletion_keeps_the_revision, compaction_of_the_future_is_refused,
                 a_watch_left_behind_ends;

@@ -118,14 +118,14 @@ pub async fn an_absent_key_is_not_updated_or_deleted<B: Backend>(backend: &B) {
 }
 
 /// Only an unreadable value may be removed without a condition.
-pub async fn a_readable_value_is_not_removed_as_damaged<B: Backend>(backend: &B) {
+pub async fn a_readable_value_is_not_removed_as_corrupted<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let one = key("a", "one");
     let first = create(&store, &one, "first").await;
     for key in [one.clone(), key("a", "none")] {
-        for which in [Removable::Damaged, Removable::DamagedOrSealed] {
-            let refused = store.remove_damaged(&key, which).await;
-            assert!(matches!(refused, Err(StoreError::NotDamaged)), "{refused:?}");
+        for which in [Removable::Corrupted, Removable::CorruptedOrSealed] {
+            let refused = store.remove_corrupted(&key, which).await;
+            assert!(matches!(refused, Err(StoreError::NotCorrupted)), "{refused:?}");
         }
     }
     assert_eq!(

@@ -116,14 +116,14 @@ async fn round(parts: &Shared, seen: Seen) -> Result<Seen, StoreError> {
 /// Compacts through `through`, which must not be in the future.
 pub(super) async fn compact(parts: &Shared, through: Revision) -> Result<(), StoreError> {
     parts.check_open()?;
-    if through.next() <= parts.floors.floors().listable_from {
+    if through.next() <= parts.compaction_revisions.compaction_revisions().listable_from {
         return Ok(());
     }
     let call = |mut connection: Connection| async move { connection.kv.compact(number(through), None).await };
     match parts.members.write(REQUEST, call).await? {
         // Somebody compacted more.
         Ok(_) | Err(Failure::Compacted) => {
-            parts.floors.note(through);
+            parts.compaction_revisions.note(through);
             parts.metrics.listable_from.set(number(through.next()));
             Ok(())
         }

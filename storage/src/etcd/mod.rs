@@ -10,14 +10,14 @@
 //! | keys and values | `keyspace`, `marker` (whose prefix it is) |
 //! | read and write | `transact`, `scan`, `revision` (with `waiting`), `watch` |
 //! | start | `options`, `open`, `clocks` (of members), `error` |
-//! | background | `compactor`, `floors` |
+//! | background | `compactor`, `compaction_revisions` |
 //! | moving | `transfer` (export, import and migration), `offset` (the revisions of a migrated store) |
 
 mod clocks;
+mod compaction_revisions;
 mod compactor;
 mod error;
 mod failure;
-mod floors;
 mod keyspace;
 mod marker;
 mod members;

@@ -5,7 +5,8 @@
 //! other modules count as etcd does.
 
 use crate::{
-    At, Entry, Event, Floors, Found, Outcome, Revision, Scan, Signal, StoreError, Transaction, Write,
+    At, CompactionRevisions, Entry, Event, Found, Outcome, Revision, Scan, Signal, StoreError, Transaction,
+    Write,
 };
 
 /// What a store adds to etcd's revisions; 0 unless it was migrated or imported.
@@ -86,10 +87,13 @@ impl Offset {
         }
     }
 
-    pub(super) fn floors(self, floors: Floors) -> Floors {
-        Floors {
-            listable_from: self.up(floors.listable_from),
-            watchable_from: self.up(floors.watchable_from),
+    pub(super) fn compaction_revisions(
+        self,
+        compaction_revisions: CompactionRevisions,
+    ) -> CompactionRevisions {
+        CompactionRevisions {
+            listable_from: self.up(compaction_revisions.listable_from),
+            watchable_from: self.up(compaction_revisions.watchable_from),
         }
     }
 
@@ -100,9 +104,12 @@ impl Offset {
             At::Exactly(revision) => revision,
         };
         match error {
-            StoreError::Compacted { requested, floor } => StoreError::Compacted {
+            StoreError::Compacted {
+                requested,
+                compaction_revision,
+            } => StoreError::Compacted {
                 requested: asked(requested),
-                floor: self.up(floor),
+                compaction_revision: self.up(compaction_revision),
             },
             StoreError::Future { requested, current } => StoreError::Future {
                 requested: asked(requested),

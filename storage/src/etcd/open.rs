@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::compaction_revisions::KnownCompactionRevisions;
 use super::error::{EtcdOpenError, supported_version};
 use super::failure::Failure;
-use super::floors::KnownFloors;
 use super::keyspace::Keyspace;
 use super::marker::Marker;
 use super::members::{Connection, Members, Request, revision_of};
@@ -31,7 +31,7 @@ const STATUS: Duration = Duration::from_secs(3);
 /// The wait between two attempts to reach a member.
 const RETRY: Duration = Duration::from_millis(250);
 /// How often the compacted revision is asked for: other servers compact, too.
-const ASK_FLOORS_EVERY: Duration = Duration::from_mins(1);
+const ASK_COMPACTION_REVISIONS_EVERY: Duration = Duration::from_mins(1);
 /// A server that does nothing looks at the marker once for so many probes of a member.
 const LOOK_EVERY: u32 = 5;
 /// What a request needs besides a value.
@@ -120,19 +120,19 @@ pub(super) async fn open(
     check_request_limit(&members, &keys).await?;
     check_operation_limit(&members, &keys, purpose.operations()).await?;
     let offset = marker.offset();
-    let floors = KnownFloors::default();
+    let compaction_revisions = KnownCompactionRevisions::default();
     if let Some(first) = marker.migrated_at() {
         // etcd may still have earlier states of the prefix: empty, half copied, or those of a store that was removed.
-        floors.note(first.previous());
+        compaction_revisions.note(first.previous());
     }
-    floors.ask(&members, &keys).await;
+    compaction_revisions.ask(&members, &keys).await;
     let parts = Arc::new(Parts {
         records: Records::new(Arc::clone(&options.seal)),
         options,
         keys,
         members,
         marker,
-        floors,
+        compaction_revisions,
         metrics,
         waiting: Waiting::default(),
         pulse: watch::Sender::new(0),
@@ -173,10 +173,10 @@ fn start_tasks(parts: &Shared, pem: Pem, purpose: Purpose) {
     let shared = Arc::clone(parts);
     tokio::spawn(async move {
         let parts = &shared;
-        let floors = async {
+        let compaction_revisions = async {
             loop {
-                sleep(ASK_FLOORS_EVERY).await;
-                parts.floors.ask(&parts.members, &parts.keys).await;
+                sleep(ASK_COMPACTION_REVISIONS_EVERY).await;
+                parts.compaction_revisions.ask(&parts.members, &parts.keys).await;
             }
         };
         let looks = async {
@@ -200,7 +200,7 @@ fn start_tasks(parts: &Shared, pem: Pem, purpose: Purpose) {
             tokio::select! {
                 () = of_server => {}
                 () = probe::follow_files(&parts.members, &parts.options, pem) => {}
-                () = floors => {}
+                () = compaction_revisions => {}
             }
         });
         until_closed(parts, work).await;

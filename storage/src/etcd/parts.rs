@@ -8,7 +8,7 @@ use etcd_client::KeyValue;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::floors::KnownFloors;
+use super::compaction_revisions::KnownCompactionRevisions;
 use super::keyspace::Keyspace;
 use super::marker::Marker;
 use super::members::Members;
@@ -25,7 +25,7 @@ pub(super) struct Parts {
     pub(super) members: Members,
     pub(super) marker: Marker,
     pub(super) records: Records,
-    pub(super) floors: KnownFloors,
+    pub(super) compaction_revisions: KnownCompactionRevisions,
     pub(super) metrics: EtcdMetrics,
     /// Reads of the current revision that wait.
     pub(super) waiting: Waiting,
@@ -88,7 +88,7 @@ impl Parts {
     pub(super) fn value(&self, key: &Key, bytes: &[u8]) -> Result<Value, Unreadable> {
         let bytes = Bytes::copy_from_slice(bytes);
         self.records.unplaced_value(key, &bytes).map_err(|error| {
-            if error.is_damage() {
+            if error.is_corruption() {
                 self.metrics.checksum_failures.inc();
             }
             Unreadable {

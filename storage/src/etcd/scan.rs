@@ -8,7 +8,7 @@ use super::members::{Connection, Request, revision_of};
 use super::parts::Shared;
 use super::parts::{Parts, number};
 use super::revision;
-use crate::{At, Damaged, Entry, Key, KeyRange, Page, Revision, Scan, StoreError, Unread};
+use crate::{At, Corrupted, Entry, Key, KeyRange, Page, Revision, Scan, StoreError, Unread};
 
 /// How many keys the first request asks for. Later ones ask for as many as probably have [`PAGE_BYTES`].
 const FIRST_KEYS: usize = 64;
@@ -23,11 +23,11 @@ pub(super) const ATTEMPTS: usize = 3;
 pub(super) async fn scan(parts: &Shared, range: &KeyRange, at: At, page: &Page) -> Result<Scan, StoreError> {
     parts.check_open()?;
     if let At::Exactly(exactly) = at {
-        let oldest = parts.floors.floors().listable_from;
+        let oldest = parts.compaction_revisions.compaction_revisions().listable_from;
         if exactly < oldest {
             return Err(StoreError::Compacted {
                 requested: exactly,
-                floor: oldest,
+                compaction_revision: oldest,
             });
         }
     }
@@ -123,12 +123,15 @@ async fn empty(parts: &Shared, at: At) -> Result<Scan, StoreError> {
     let current = revision::current(parts).await?;
     let revision = match at {
         At::Latest => current,
-        At::Exactly(exactly) => parts.floors.floors().check_listable(exactly, current)?,
+        At::Exactly(exactly) => parts
+            .compaction_revisions
+            .compaction_revisions()
+            .check_listable(exactly, current)?,
     };
     Ok(Scan {
         revision,
         entries: Vec::new(),
-        damaged: Vec::new(),
+        corrupted: Vec::new(),
         more: false,
     })
 }
@@ -162,7 +165,7 @@ impl<'a> Reading<'a> {
             scan: Scan {
                 revision: at.unwrap_or_default(),
                 entries: Vec::new(),
-                damaged: Vec::new(),
+                corrupted: Vec::new(),
                 more: false,
             },
         }
@@ -173,7 +176,7 @@ impl<'a> Reading<'a> {
         loop {
             let wanted = match self.page.limit {
                 0 => self.keys,
-                // One more tells whether entries follow, damaged keys before it notwithstanding.
+                // One more tells whether entries follow, corrupted keys before it notwithstanding.
                 limit => self
                     .keys
                     .min(limit.saturating_sub(self.scan.entries.len()).saturating_add(1)),
@@ -241,8 +244,8 @@ impl<'a> Reading<'a> {
                 Err(found) => {
                     let error = StoreError::from(found);
                     match Unread::of(&error) {
-                        Some(unread) if self.page.damaged == Damaged::SetApart => {
-                            self.scan.damaged.push((key, unread));
+                        Some(unread) if self.page.corrupted == Corrupted::SetApart => {
+                            self.scan.corrupted.push((key, unread));
                             continue;
                         }
                         _ => return Err(error),
@@ -251,7 +254,7 @@ impl<'a> Reading<'a> {
             };
             if self.page.limit != 0 && self.scan.entries.len() == self.page.limit {
                 self.scan.more = true;
-                self.drop_damaged_of_next_page();
+                self.drop_corrupted_of_next_page();
                 return Ok(true);
             }
             self.scan.entries.push((key, entry));
@@ -260,11 +263,11 @@ impl<'a> Reading<'a> {
         Ok(false)
     }
 
-    /// Damaged keys after the last entry belong to the next page.
-    fn drop_damaged_of_next_page(&mut self) {
+    /// Corrupted keys after the last entry belong to the next page.
+    fn drop_corrupted_of_next_page(&mut self) {
         if let Some((last, _)) = self.scan.entries.last() {
             let last: &Key = last;
-            self.scan.damaged.retain(|(key, _)| key < last);
+            self.scan.corrupted.retain(|(key, _)| key < last);
         }
     }
 
@@ -274,17 +277,17 @@ impl<'a> Reading<'a> {
         match failure {
             Failure::Compacted => {
                 let Parts {
-                    floors,
+                    compaction_revisions,
                     members,
                     keys,
                     ..
                 } = &**self.parts;
-                floors.ask(members, keys).await;
+                compaction_revisions.ask(members, keys).await;
                 // At least the requested revision is gone, whatever etcd told.
-                floors.note(requested);
+                compaction_revisions.note(requested);
                 StoreError::Compacted {
                     requested,
-                    floor: floors.floors().listable_from,
+                    compaction_revision: compaction_revisions.compaction_revisions().listable_from,
                 }
             }
             Failure::Future => match revision::current(self.parts).await {

@@ -19,8 +19,8 @@ use super::parts::Shared;
 use super::watch::EtcdEvents;
 use super::{compactor, revision, scan};
 use crate::{
-    At, Floors, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Store, StoreError,
-    Transaction,
+    At, CompactionRevisions, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Store,
+    StoreError, Transaction,
 };
 
 /// How many writes of one call are under way at once.
@@ -141,14 +141,14 @@ impl Store for EtcdStore {
         Ok(offset.scan(scan.map_err(|error| offset.error(error, at))?))
     }
 
-    async fn remove_damaged(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
-        let outcome = self.parts.remove_damaged(key, which).await?;
+    async fn remove_corrupted(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
+        let outcome = self.parts.remove_corrupted(key, which).await?;
         Ok(self.offset().outcome(outcome))
     }
 
     async fn watch(&self, range: &KeyRange, first: Revision) -> Result<EtcdEvents, StoreError> {
         let current = self.current_revision().await?;
-        self.floors().check_watchable(first, current)?;
+        self.compaction_revisions().check_watchable(first, current)?;
         Ok(EtcdEvents::begin(&self.parts, range, self.offset().down(first)))
     }
 
@@ -169,8 +169,9 @@ impl Store for EtcdStore {
         compacted.map_err(|error| self.offset().error(error, At::Exactly(through)))
     }
 
-    fn floors(&self) -> Floors {
-        self.offset().floors(self.parts.floors.floors())
+    fn compaction_revisions(&self) -> CompactionRevisions {
+        self.offset()
+            .compaction_revisions(self.parts.compaction_revisions.compaction_revisions())
     }
 
     fn health(&self) -> Health {

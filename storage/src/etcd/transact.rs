@@ -216,15 +216,15 @@ impl Parts {
     }
 
     /// Removes a key whose value cannot be read.
-    pub(super) async fn remove_damaged(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
+    pub(super) async fn remove_corrupted(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
         self.check_open()?;
         let answer = self.get_stored(key).await?;
         let Some(stored) = answer.kvs().first() else {
-            return Err(StoreError::NotDamaged);
+            return Err(StoreError::NotCorrupted);
         };
         match self.entry(key, stored) {
-            Ok(_) => return Err(StoreError::NotDamaged),
-            Err(unreadable) if which == Removable::Damaged && !unreadable.error.is_damage() => {
+            Ok(_) => return Err(StoreError::NotCorrupted),
+            Err(unreadable) if which == Removable::Corrupted && !unreadable.error.is_corruption() => {
                 return Err(unreadable.error.of_read(key.as_str()));
             }
             Err(_) => {}

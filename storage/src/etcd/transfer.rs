@@ -118,7 +118,7 @@ impl EtcdStore {
     /// where the state is compacted before it was read. `now_ms` is wall time.
     ///
     /// # Errors
-    /// The disk, etcd, or a damaged value.
+    /// The disk, etcd, or a corrupted value.
     pub async fn export(
         &self,
         path: &Path,
@@ -170,7 +170,7 @@ async fn export(
 /// wall time.
 ///
 /// # Errors
-/// A prefix with a store, a damaged export, a value that is too large for etcd, etcd.
+/// A prefix with a store, a corrupted export, a value that is too large for etcd, etcd.
 pub async fn import(
     options: EtcdOptions,
     path: &Path,

@@ -156,10 +156,15 @@ impl Follower {
             let before = self.seen;
             let reason = match self.stream().await {
                 End::Continue(reason) => reason,
-                End::Compacted(floor) => {
-                    self.parts.floors.note(floor.previous());
+                End::Compacted(compaction_revision) => {
+                    self.parts
+                        .compaction_revisions
+                        .note(compaction_revision.previous());
                     // A reader that is gone needs no end.
-                    let _unread = self.batches.send(vec![Signal::Compacted(floor)]).await;
+                    let _unread = self
+                        .batches
+                        .send(vec![Signal::Compacted(compaction_revision)])
+                        .await;
                     return;
                 }
                 End::Unread => return,
@@ -361,7 +366,7 @@ impl Follower {
 fn old_entry(parts: &Parts, key: &Key, stored: &KeyValue, at: Revision) -> Result<Entry, End> {
     match parts.entry(key, stored) {
         Ok(entry) => Ok(entry),
-        Err(found) if found.error.is_damage() => Ok(Entry {
+        Err(found) if found.error.is_corruption() => Ok(Entry {
             value: Value::unreadable(),
             created: revision(stored.create_revision()),
             modified: revision(stored.mod_revision()),

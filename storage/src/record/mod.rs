@@ -4,7 +4,7 @@
 //! and sealed, with its checksum) is encoded in the task of the request. The *place* (revisions and time, with a checksum of
 //! its own) is appended by the commit thread, which alone knows it. Checksums cover the value from the task that wrote it to
 //! the one that reads it. The checksum of a sealed value is sealed with it; that of what is stored (the payload, and all that
-//! it takes to open and read it) is not, so that damage is told from a missing or wrong key.
+//! it takes to open and read it) is not, so that corruption is told from a missing or wrong key.
 
 mod checksum;
 
@@ -63,16 +63,16 @@ pub(crate) enum RecordError {
 }
 
 impl RecordError {
-    /// Whether the record is damaged, rather than sealed with a key that is not available. What is sealed is compared with
+    /// Whether the record is corrupted, rather than sealed with a key that is not available. What is sealed is compared with
     /// its checksum before it is opened, so what opens to something else than was written was opened with another key.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub(crate) fn is_corruption(&self) -> bool {
         !matches!(self, Self::Seal(_))
     }
 
     /// The error of a read of `key` that met this one.
     pub(crate) fn of_read(&self, key: &str) -> StoreError {
         let (key, reason) = (key.to_owned(), self.to_string());
-        if self.is_damage() {
+        if self.is_corruption() {
             StoreError::Corrupt { key, reason }
         } else {
             StoreError::Sealed { key, reason }
@@ -436,7 +436,7 @@ impl Records {
         Ok(sealed)
     }
 
-    /// Opens a payload. Damage on disk was reported before: no encryption key is requested for it.
+    /// Opens a payload. Corruption on disk was reported before: no encryption key is requested for it.
     fn open(&self, key: &Key, key_id: &str, payload: Bytes) -> Result<Vec<u8>, RecordError> {
         if payload.is_empty() && key_id.is_empty() {
             return Ok(Vec::new());
@@ -704,11 +704,11 @@ mod tests {
         assert_eq!(records.entry(&key(), &bytes[0]).unwrap().value, secret);
         let stored = StoredChange::decode(Revision(9), &bytes[1]).unwrap();
         assert_eq!(records.event(stored).unwrap().old.unwrap().value, secret);
-        // Without the encryption key: an intact payload does not open, a changed one is damaged.
+        // Without the encryption key: an intact payload does not open, a changed one is corrupted.
         let plain = Records::new(Arc::new(Unsealed));
         let refused = plain.entry(&key(), &bytes[0]).unwrap_err();
         assert!(
-            matches!(refused, RecordError::Seal(_)) && !refused.is_damage(),
+            matches!(refused, RecordError::Seal(_)) && !refused.is_corruption(),
             "{refused}"
         );
         let sealed = Shift.seal(key().as_str(), b"secret".to_vec()).unwrap().bytes;
@@ -728,13 +728,13 @@ mod tests {
                 plain.event(stored).unwrap_err()
             };
             assert!(
-                matches!(refused, RecordError::Sealed) && refused.is_damage(),
+                matches!(refused, RecordError::Sealed) && refused.is_corruption(),
                 "{refused}"
             );
         }
     }
 
-    /// Damage of what is stored in clear beside a sealed value was reported as another key, so that it could not be removed.
+    /// Corruption of what is stored in clear beside a sealed value was reported as another key, so that it could not be removed.
     #[test]
     fn no_flipped_bit_of_a_sealed_record_is_taken_for_another_key() {
         let (sealed, plain) = (Records::new(Arc::new(Shift)), Records::new(Arc::new(Unsealed)));
@@ -751,8 +751,11 @@ mod tests {
             |with: Result<Value, RecordError>, without: Result<Value, RecordError>, written: &Value| {
                 let without = without.unwrap_err();
                 match with {
-                    Ok(value) => assert!(value == *written && !without.is_damage()),
-                    Err(error) => assert!(error.is_damage() && without.is_damage(), "{error}, {without}"),
+                    Ok(value) => assert!(value == *written && !without.is_corruption()),
+                    Err(error) => assert!(
+                        error.is_corruption() && without.is_corruption(),
+                        "{error}, {without}"
+                    ),
                 }
             };
         for text in ["short".to_owned(), "abc".repeat(40)] {
@@ -860,15 +863,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_opens_to_something_else_is_not_damaged(garbage in prop::collection::vec(any::<u8>(), 0..40), long in any::<bool>()) {
+        fn what_opens_to_something_else_is_not_corrupted(garbage in prop::collection::vec(any::<u8>(), 0..40), long in any::<bool>()) {
             let text = if long { "abc".repeat(100) } else { "abc".to_owned() };
             let written = Records::new(Arc::new(Shift));
             let records = Records::new(Arc::new(Garbling(garbage)));
             let refused = records.entry(&key(), &state(&written, &value(&text))).unwrap_err();
-            prop_assert!(!refused.is_damage(), "{}", refused);
+            prop_assert!(!refused.is_corruption(), "{}", refused);
             let bytes = updated(&written, &value(&text), &value("x"));
             let refused = records.event(StoredChange::decode(Revision(9), &bytes).unwrap()).unwrap_err();
-            prop_assert!(!refused.is_damage(), "{}", refused);
+            prop_assert!(!refused.is_corruption(), "{}", refused);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Recovery of a store that does not open, when there is no backup.
 //!
 //! It takes what can be read, names what it cannot, and continues above every revision the store can have assigned. The
-//! result is a new store; the damaged files are kept.
+//! result is a new store; the corrupted files are kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub struct RecoverReport {
     pub lost: Vec<String>,
     /// Why reading ended early, if it did: objects after the last key are lost without being named.
     pub ended_early: Option<String>,
-    /// Where the damaged files are kept.
+    /// Where the corrupted files are kept.
     pub kept_aside: Option<PathBuf>,
 }
 
@@ -82,11 +82,11 @@ pub fn recover(
         swap_in(folder, &fresh, &aside(folder, options))?;
     }
     let fault = match verify_locked(options, progress) {
-        Ok(report) if report.damaged.is_empty() => return Ok(RecoverReport::unchanged(&report)),
-        Ok(report) => format!("{} values fail their checksum", report.damaged.len()),
+        Ok(report) if report.corrupted.is_empty() => return Ok(RecoverReport::unchanged(&report)),
+        Ok(report) => format!("{} values fail their checksum", report.corrupted.len()),
         Err(
-            error @ (MaintenanceError::Open(OpenError::Damaged { .. } | OpenError::AcknowledgedLost { .. })
-            | MaintenanceError::Damaged { .. }),
+            error @ (MaintenanceError::Open(OpenError::Corrupted { .. } | OpenError::AcknowledgedLost { .. })
+            | MaintenanceError::Corrupted { .. }),
         ) => error.to_string(),
         // A full disk, a held lock, a newer format, missing rights: nothing is lost by waiting.
         Err(error) => return Err(error),
@@ -148,7 +148,7 @@ fn write_recovered(
     })
 }
 
-/// Where the damaged files are kept.
+/// Where the corrupted files are kept.
 fn aside(folder: &Path, options: &Options) -> PathBuf {
     folder.join(format!("damaged-{}", options.clock.now_ms()))
 }
@@ -182,7 +182,7 @@ fn import_readable(
         let text = String::from_utf8_lossy(key).into_owned();
         match read_row(&records, &text, record) {
             Ok((key, value)) => importer.put(&key, &value)?,
-            Err(error) if error.is_damage() => unreadable.lost.push(text),
+            Err(error) if error.is_corruption() => unreadable.lost.push(text),
             Err(error) => return Err(sealed(&text, &error)),
         }
         done += 1;
@@ -197,7 +197,7 @@ fn import_readable(
     Ok(unreadable)
 }
 
-/// Replaces the damaged store by the recovered one. A part that is still in `fresh` has not been moved yet, so an
+/// Replaces the corrupted store by the recovered one. A part that is still in `fresh` has not been moved yet, so an
 /// interrupted swap is completed by repeating it.
 fn swap_in(folder: &Path, fresh: &Path, aside: &Path) -> Result<(), MaintenanceError> {
     let is_moved = |name: &str| !fresh.join(name).exists();

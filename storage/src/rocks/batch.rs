@@ -8,7 +8,7 @@ use super::parts::Parts;
 use super::prepare::Prepared;
 use crate::clock::Stopwatch;
 use crate::record::{Committed, Place, finish_change, finish_state};
-use crate::{Entry, Event, EventKind, Floors, Key, Outcome, Revision, StoreError, Value};
+use crate::{CompactionRevisions, Entry, Event, EventKind, Key, Outcome, Revision, StoreError, Value};
 
 /// The changes of a batch.
 pub(crate) struct Batch {
@@ -29,7 +29,7 @@ pub(crate) struct Compaction {
     pub(crate) since: Stopwatch,
 }
 
-/// The entry before the removal of a damaged value.
+/// The entry before the removal of a corrupted value.
 fn unreadable(place: Place) -> Entry {
     Entry {
         value: Value::unreadable(),
@@ -74,7 +74,7 @@ impl Batch {
         let before = match found {
             None => None,
             Some(Slot::Whole(entry)) => Some(entry.clone()),
-            Some(unread) if prepared.may_remove_damaged => Some(unreadable(unread.place())),
+            Some(unread) if prepared.may_remove_corrupted => Some(unreadable(unread.place())),
             Some(unread) => return Err(unread.unread(&prepared.key)),
         };
         let event = self.append(parts, prepared, before)?;
@@ -142,11 +142,11 @@ impl Batch {
         })
     }
 
-    /// Raises the published floors, then appends what makes them durable and drops the history below them.
-    pub(crate) fn raise_floors(
+    /// Raises the published compaction revisions, then appends what makes them durable and drops the history below them.
+    pub(crate) fn raise_compaction_revisions(
         &mut self,
         parts: &Parts,
-        wanted: Floors,
+        wanted: CompactionRevisions,
         since: Stopwatch,
     ) -> Result<(), StoreError> {
         parts.lifecycle.check_writable()?;
@@ -158,38 +158,40 @@ impl Batch {
                 current,
             });
         }
-        let before = parts.retention.floors();
-        let floors = parts.retention.raise(wanted);
+        let before = parts.retention.compaction_revisions();
+        let compaction_revisions = parts.retention.raise(wanted);
         parts.published.wake_watches();
-        if floors == before {
+        if compaction_revisions == before {
             return Ok(());
         }
-        fail::fail_point!("compact-after-floors");
+        fail::fail_point!("compact-after-raising");
         self.steps.extend([
-            Step::PutMeta(Meta::ListableFrom, floors.listable_from.0),
-            Step::PutMeta(Meta::WatchableFrom, floors.watchable_from.0),
+            Step::PutMeta(Meta::ListableFrom, compaction_revisions.listable_from.0),
+            Step::PutMeta(Meta::WatchableFrom, compaction_revisions.watchable_from.0),
         ]);
-        self.drop_history(before.watchable_from, floors.watchable_from);
+        self.drop_history(before.watchable_from, compaction_revisions.watchable_from);
         self.compaction = Some(Compaction {
-            below: floors.watchable_from,
+            below: compaction_revisions.watchable_from,
             since,
         });
         Ok(())
     }
 
-    /// Appends the removal of the history between the previous floor and the new one.
+    /// Appends the removal of the history between the previous compaction revision and the new one.
     ///
     /// A few records are deleted one by one: range deletions force flushes, and in a quiet store each flush of history
     /// leaves a log file behind that the other families still need.
-    fn drop_history(&mut self, previous: Revision, floor: Revision) {
+    fn drop_history(&mut self, previous: Revision, compaction_revision: Revision) {
         const FEW_RECORDS: u64 = 1000;
         // A start reads history backwards from its end. Only a range deletion lets it skip corrupted blocks there.
-        if floor.0.saturating_sub(previous.0) > FEW_RECORDS || floor >= self.revision {
-            self.steps.push(Step::DropHistory(floor));
+        if compaction_revision.0.saturating_sub(previous.0) > FEW_RECORDS
+            || compaction_revision >= self.revision
+        {
+            self.steps.push(Step::DropHistory(compaction_revision));
             return;
         }
-        // One more key makes tables overlap even while the floor stays. RocksDB merges only tables that overlap.
-        let revisions = (previous.previous().0..floor.0).map(Revision);
+        // One more key makes tables overlap even while the compaction revision stays. RocksDB merges only tables that overlap.
+        let revisions = (previous.previous().0..compaction_revision.0).map(Revision);
         self.steps.extend(revisions.map(Step::DeleteHistory));
     }
 

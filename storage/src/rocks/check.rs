@@ -5,11 +5,11 @@
 //! own, since the running engine would answer from its caches. Only the reading thread has the low priority: nothing that
 //! holds a lock does.
 //!
-//! The check reports damage and changes no value. A damaged value of `state` is named in the log, the metrics and the
+//! The check reports corruption and changes no value. A corrupted value of `state` is named in the log, the metrics and the
 //! report. The store goes on serving it from memory, so an ordinary write of the object makes it whole again; if there is
 //! none, the next start sets it apart. A block that the engine cannot read is reported with the keys in it; the next start
-//! refuses the store, and a backup must be restored. Above a damaged record of `history` the floors rise, so that no
-//! watch and no list of a past state reads across it.
+//! refuses the store, and a backup must be restored. Above a corrupted record of `history` the compaction revisions rise, so that
+//! no watch and no list of a past state reads across it.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -32,7 +32,7 @@ use super::progress::read_row;
 use super::read::engine_failed;
 use crate::metrics::gauge_value;
 use crate::record::{RecordError, StoredChange};
-use crate::{Floors, Key, Revision, StoreError};
+use crate::{CompactionRevisions, Key, Revision, StoreError};
 
 /// How often the thread checks whether a pass is due.
 const TICK: Duration = Duration::from_mins(1);
@@ -55,10 +55,12 @@ pub struct CheckReport {
     pub objects: u64,
     /// Records of `history` that were read.
     pub history_records: u64,
-    /// Keys whose value is damaged on disk.
-    pub damaged: Vec<String>,
-    /// Revisions whose history record is damaged; the floors are above them now.
-    pub damaged_history: Vec<u64>,
+    /// Keys whose value is corrupted on disk.
+    #[serde(rename = "damaged")]
+    pub corrupted: Vec<String>,
+    /// Revisions whose history record is corrupted; the compaction revisions are above them now.
+    #[serde(rename = "damagedHistory")]
+    pub corrupted_history: Vec<u64>,
 }
 
 /// Waits for the given time; returns whether to stop.
@@ -108,7 +110,7 @@ pub(crate) fn check(parts: &Parts, pause: &Pause<'_>) -> Result<CheckReport, Sto
 fn does_not_open(error: &OpenError) -> StoreError {
     let reason = error.to_string();
     match error {
-        OpenError::Damaged { .. } => StoreError::Corrupt {
+        OpenError::Corrupted { .. } => StoreError::Corrupt {
             key: "the engine's files".to_owned(),
             reason,
         },
@@ -227,7 +229,7 @@ enum Slice {
     /// Continue from this key.
     From(Vec<u8>),
     /// A block at or after this key fails the engine's checks.
-    Damage(Vec<u8>),
+    Corruption(Vec<u8>),
     /// All rows were read.
     End,
 }
@@ -281,7 +283,7 @@ impl Check<'_> {
                     seen += 1;
                     match std::str::from_utf8(key).map(|text| (text, read_row(records, text, record))) {
                         Err(_) | Ok((_, Err(RecordError::Key(_)))) => malformed = Some(key.to_vec()),
-                        Ok((text, Err(error))) if error.is_damage() => {
+                        Ok((text, Err(error))) if error.is_corruption() => {
                             suspects.push((text.to_owned(), error.to_string()));
                         }
                         Ok(_) => {}
@@ -294,13 +296,13 @@ impl Check<'_> {
             }
             for (suspect, reason) in suspects {
                 if let Some(key) = self.unchanged(&suspect) {
-                    self.note_damaged(&key, &reason);
+                    self.note_corrupted(&key, &reason);
                 }
             }
             from = match slice {
                 Slice::End => return Ok(()),
                 Slice::From(next) => next,
-                Slice::Damage(at) => match self.pass_damaged_state(&at)? {
+                Slice::Corruption(at) => match self.pass_corrupted_state(&at)? {
                     None => return Ok(()),
                     Some(next) => next,
                 },
@@ -310,9 +312,9 @@ impl Check<'_> {
     }
 
     /// Notes the keys from `at` up to the first one from which the engine can read on; returns that one. The engine does
-    /// not say which keys the damaged block holds, so each known key is tried.
-    fn pass_damaged_state(&mut self, at: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let mut damaged = Vec::new();
+    /// not say which keys the corrupted block holds, so each known key is tried.
+    fn pass_corrupted_state(&mut self, at: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut corrupted = Vec::new();
         let mut after = at.to_vec();
         let mut reason = String::new();
         let next = 'found: loop {
@@ -327,19 +329,19 @@ impl Check<'_> {
                 let read = self.view.check(STATE, from);
                 match read.and_then(|mut rows| rows.next().map(|_| ())) {
                     Ok(()) => break 'found Some(from.to_vec()),
-                    Err(error) if error.is_damage() => reason = error.to_string(),
+                    Err(error) if error.is_corruption() => reason = error.to_string(),
                     Err(error) => return Err(engine_failed(&error)),
                 }
                 match self.view.state_record(key.as_str()) {
                     // Its newest record is in another file.
                     Ok(_) => {}
-                    Err(error) if error.is_damage() => damaged.extend(self.unchanged(key.as_str())),
+                    Err(error) if error.is_corruption() => corrupted.extend(self.unchanged(key.as_str())),
                     Err(error) => return Err(engine_failed(&error)),
                 }
             }
             self.pause()?;
         };
-        if damaged.is_empty() {
+        if corrupted.is_empty() {
             // The block holds only rows that were replaced since.
             self.count_failure();
         }
@@ -347,8 +349,8 @@ impl Check<'_> {
             reason,
             "a RocksDB file is corrupted: the next start will fail, restore a backup from another volume"
         );
-        for key in damaged {
-            self.note_damaged(&key, &reason);
+        for key in corrupted {
+            self.note_corrupted(&key, &reason);
         }
         Ok(next)
     }
@@ -370,7 +372,7 @@ impl Check<'_> {
         keys
     }
 
-    /// The key with this text, unless its value has been replaced since the checkpoint or is known to be damaged.
+    /// The key with this text, unless its value has been replaced since the checkpoint or is known to be corrupted.
     fn unchanged(&self, text: &str) -> Option<Key> {
         match self.parts.published.index().find(text) {
             Some((key, Slot::Whole(entry))) if entry.modified <= self.revision => Some(key.clone()),
@@ -378,14 +380,14 @@ impl Check<'_> {
         }
     }
 
-    fn note_damaged(&mut self, key: &Key, reason: &str) {
+    fn note_corrupted(&mut self, key: &Key, reason: &str) {
         tracing::error!(
             %key,
             reason,
             "a value is corrupted on disk and still served from memory: write the object again, or restore a backup"
         );
         self.count_failure();
-        self.report.damaged.push(key.to_string());
+        self.report.corrupted.push(key.to_string());
     }
 
     fn count_failure(&self) {
@@ -394,9 +396,9 @@ impl Check<'_> {
     }
 
     fn check_history(&mut self) -> Result<(), StoreError> {
-        let mut from = history_key(self.parts.retention.floors().watchable_from).to_vec();
+        let mut from = history_key(self.parts.retention.compaction_revisions().watchable_from).to_vec();
         loop {
-            let (mut damaged, mut malformed) = (None, None);
+            let (mut corrupted, mut malformed) = (None, None);
             let mut seen = 0;
             let (view, records) = (&self.view, &self.parts.records);
             let slice = at_lowest_priority(|| {
@@ -408,9 +410,9 @@ impl Check<'_> {
                     };
                     let stored = StoredChange::decode(revision, record);
                     if let Err(error) = stored.and_then(|stored| records.event(stored))
-                        && error.is_damage()
+                        && error.is_corruption()
                     {
-                        damaged = Some((revision, error.to_string()));
+                        corrupted = Some((revision, error.to_string()));
                     }
                 })
             })??;
@@ -420,62 +422,65 @@ impl Check<'_> {
             self.report.history_records += seen;
             from = match slice {
                 Slice::End => {
-                    return damaged.map_or(Ok(()), |(revision, reason)| {
-                        self.raise_floors_above(revision, &reason)
+                    return corrupted.map_or(Ok(()), |(revision, reason)| {
+                        self.raise_compaction_revisions_above(revision, &reason)
                     });
                 }
                 Slice::From(next) => next,
-                Slice::Damage(at) => match self.pass_damaged_history(&at)? {
+                Slice::Corruption(at) => match self.pass_corrupted_history(&at)? {
                     None => return Ok(()),
                     Some(next) => next,
                 },
             };
-            if let Some((revision, reason)) = damaged {
-                self.raise_floors_above(revision, &reason)?;
+            if let Some((revision, reason)) = corrupted {
+                self.raise_compaction_revisions_above(revision, &reason)?;
             }
             self.pause()?;
         }
     }
 
-    /// Finds the first revision after `at` that can be read, and raises the floors to it.
-    fn pass_damaged_history(&mut self, at: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    /// Finds the first revision after `at` that can be read, and raises the compaction revisions to it.
+    fn pass_corrupted_history(&mut self, at: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let current = self.revision;
-        let mut last = at
-            .first_chunk::<8>()
-            .map_or(self.parts.retention.floors().watchable_from, |revision| {
-                Revision(u64::from_be_bytes(*revision))
-            });
+        let mut last = at.first_chunk::<8>().map_or(
+            self.parts.retention.compaction_revisions().watchable_from,
+            |revision| Revision(u64::from_be_bytes(*revision)),
+        );
         let mut reason = String::new();
         while last <= current {
             let next = history_key(last.next());
             let read = self.view.check(HISTORY, &next);
             match read.and_then(|mut rows| rows.next().map(|_| ())) {
                 Ok(()) => break,
-                Err(error) if error.is_damage() => reason = error.to_string(),
+                Err(error) if error.is_corruption() => reason = error.to_string(),
                 Err(error) => return Err(engine_failed(&error)),
             }
             last = last.next();
         }
-        self.raise_floors_above(last.min(current), &reason)?;
+        self.raise_compaction_revisions_above(last.min(current), &reason)?;
         Ok((last < current).then(|| history_key(last.next()).to_vec()))
     }
 
-    /// Has the commit thread raise the floors above a damaged revision.
-    fn raise_floors_above(&mut self, revision: Revision, reason: &str) -> Result<(), StoreError> {
-        if revision < self.parts.retention.floors().watchable_from {
+    /// Has the commit thread raise the compaction revisions above a corrupted revision.
+    fn raise_compaction_revisions_above(
+        &mut self,
+        revision: Revision,
+        reason: &str,
+    ) -> Result<(), StoreError> {
+        if revision < self.parts.retention.compaction_revisions().watchable_from {
             // Compacted meanwhile.
             return Ok(());
         }
         tracing::error!(%revision, reason, "history is corrupted: watches and past reads must start at a later revision");
         self.count_failure();
-        self.report.damaged_history.push(revision.0);
-        let floor = revision.next();
-        let wanted = Floors {
-            listable_from: floor,
-            watchable_from: floor,
+        self.report.corrupted_history.push(revision.0);
+        let compaction_revision = revision.next();
+        let wanted = CompactionRevisions {
+            listable_from: compaction_revision,
+            watchable_from: compaction_revision,
         };
         let result = self.parts.queue_compaction(wanted, true).map_err(|_| closed())?;
-        // A read-only store keeps its floors; a watch that reads the damaged record ends there.
+        // A read-only store keeps its compaction revisions; a watch that reads the corrupted record ends there.
         if let Ok(Err(error)) = result.blocking_recv() {
             tracing::warn!(%error, "cannot move the compaction revision past the corruption");
         }
@@ -503,7 +508,7 @@ fn slice(
                 from.extend_from_slice(key);
                 from.push(0);
             }
-            Err(error) if error.is_damage() => return Ok(Slice::Damage(from)),
+            Err(error) if error.is_corruption() => return Ok(Slice::Corruption(from)),
             Err(error) => return Err(engine_failed(&error)),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A backup is a checkpoint (hard links; memtables are flushed first; writes go on). It is opened and every value read; a
 //! manifest with the SHA-256 of every file is written; everything is synced, verified against the manifest, and renamed
-//! into place. A value that is damaged in the store is damaged in its backup; the manifest names it.
+//! into place. A value that is corrupted in the store is corrupted in its backup; the manifest names it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -47,11 +47,11 @@ pub struct Manifest {
     pub store: Uuid,
     /// The revision of its state.
     pub revision: u64,
-    /// How many keys hold a value, damaged or not.
+    /// How many keys hold a value, corrupted or not.
     pub objects: u64,
     /// Keys whose value fails its checksum: they cannot be restored from here.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub damaged: Vec<String>,
+    #[serde(rename = "damaged", default, skip_serializing_if = "Vec::is_empty")]
+    pub corrupted: Vec<String>,
     /// SHA-256 over key and revision of every value, in key order.
     pub content: String,
     /// When it was taken, in milliseconds since 1970.
@@ -75,10 +75,10 @@ pub struct BackupReport {
 
 impl RocksStore {
     /// Takes a backup into a new folder below `folder` and keeps the newest `keep` there (0: all). Blocks, also while
-    /// another backup is taken; writes go on. If a value is damaged, the newest older backup without damage is kept too.
+    /// another backup is taken; writes go on. If a value is corrupted, the newest older backup without corruption is kept too.
     ///
     /// # Errors
-    /// The disk, or structural damage found while the backup is read: then there is no backup.
+    /// The disk, or structural corruption found while the backup is read: then there is no backup.
     pub fn backup(
         &self,
         folder: &Path,
@@ -104,7 +104,7 @@ impl RocksStore {
             store: content.position.store,
             revision: content.position.revision.0,
             objects: content.objects,
-            damaged: content.damaged,
+            corrupted: content.corrupted,
             content: content.hash,
             taken_ms: self.parts.settings.clock.now_ms(),
             files: fingerprint_files(&unfinished, progress)?,
@@ -123,8 +123,8 @@ impl RocksStore {
         std::fs::rename(&unfinished, &path).map_err(at(&path))?;
         sync_folder(folder).map_err(at(folder))?;
         fail::fail_point!("backup-before-removal");
-        if !manifest.damaged.is_empty() {
-            tracing::error!(keys = ?manifest.damaged, "the store and its backup have corrupted values");
+        if !manifest.corrupted.is_empty() {
+            tracing::error!(keys = ?manifest.corrupted, "the store and its backup have corrupted values");
         }
         // The backup is complete, whether or not older ones can be removed.
         let removed = remove_old(folder, keep, &manifest).unwrap_or_else(|error| {
@@ -139,7 +139,7 @@ impl RocksStore {
     }
 }
 
-/// Reads every value of a backup and compares it with its manifest. Keys that the manifest lists as damaged may be.
+/// Reads every value of a backup and compares it with its manifest. Keys that the manifest lists as corrupted may be.
 ///
 /// # Errors
 /// Any difference.
@@ -156,13 +156,13 @@ fn verify_with(
     records: &Records,
     progress: &dyn Fn(Progress),
 ) -> Result<Manifest, MaintenanceError> {
-    let damaged = |what: String| MaintenanceError::Damaged {
+    let corrupted = |what: String| MaintenanceError::Corrupted {
         path: folder.to_owned(),
         what,
     };
     let manifest = read_manifest(folder)?;
     if manifest.format > CURRENT {
-        return Err(damaged(format!(
+        return Err(corrupted(format!(
             "it has format {}, this binary reads {CURRENT}",
             manifest.format
         )));
@@ -170,16 +170,16 @@ fn verify_with(
     let found = fingerprint_files(folder, progress)?;
     for (name, expected) in &manifest.files {
         match found.get(name) {
-            None => return Err(damaged(format!("the file {name} is missing"))),
-            Some(file) if file != expected => return Err(damaged(format!("the file {name} has changed"))),
+            None => return Err(corrupted(format!("the file {name} is missing"))),
+            Some(file) if file != expected => return Err(corrupted(format!("the file {name} has changed"))),
             Some(_) => {}
         }
     }
     let content = read_content(folder, records, progress)?;
-    if content.damaged != manifest.damaged {
-        return Err(damaged(format!(
+    if content.corrupted != manifest.corrupted {
+        return Err(corrupted(format!(
             "the values of {:?} fail their checksum, the manifest lists {:?}",
-            content.damaged, manifest.damaged
+            content.corrupted, manifest.corrupted
         )));
     }
     let is_as_listed = content.hash == manifest.content
@@ -187,7 +187,7 @@ fn verify_with(
         && content.position.revision.0 == manifest.revision
         && content.position.store == manifest.store;
     if !is_as_listed {
-        return Err(damaged("its content is not what the manifest says".to_owned()));
+        return Err(corrupted("its content is not what the manifest says".to_owned()));
     }
     Ok(manifest)
 }
@@ -195,7 +195,7 @@ fn verify_with(
 fn read_manifest(folder: &Path) -> Result<Manifest, MaintenanceError> {
     let path = folder.join(MANIFEST);
     let text = std::fs::read(&path).map_err(at(&path))?;
-    serde_json::from_slice(&text).map_err(|error| MaintenanceError::Damaged {
+    serde_json::from_slice(&text).map_err(|error| MaintenanceError::Corrupted {
         path: folder.to_owned(),
         what: format!("its manifest does not parse: {error}"),
     })
@@ -204,7 +204,7 @@ fn read_manifest(folder: &Path) -> Result<Manifest, MaintenanceError> {
 struct Content {
     position: Position,
     objects: u64,
-    damaged: Vec<String>,
+    corrupted: Vec<String>,
     hash: String,
 }
 
@@ -227,20 +227,20 @@ fn read_content(
     let position = recover::position(&view)?;
     let mut hash = ContentHash::default();
     let (mut objects, mut unopened) = (0, 0_u64);
-    let mut damaged_values = Vec::new();
+    let mut corrupted_values = Vec::new();
     let mut rows = view.state("", "")?;
     while let Some((key, record)) = rows.next()? {
         let text = String::from_utf8_lossy(key).into_owned();
-        let damaged = |what: String| MaintenanceError::Damaged {
+        let corrupted = |what: String| MaintenanceError::Corrupted {
             path: backup.to_owned(),
             what: format!("the record of {text}: {what}"),
         };
-        let key = Key::parse(&text).map_err(|error| damaged(error.to_string()))?;
-        let stored = StoredState::decode(&key, record).map_err(|error| damaged(error.to_string()))?;
+        let key = Key::parse(&text).map_err(|error| corrupted(error.to_string()))?;
+        let stored = StoredState::decode(&key, record).map_err(|error| corrupted(error.to_string()))?;
         hash.add(&text, stored.place().modified.0);
         match records.value(&key, stored) {
             Ok(_) => {}
-            Err(error) if error.is_damage() => damaged_values.push(text),
+            Err(error) if error.is_corruption() => corrupted_values.push(text),
             // Its checksum was right, and the key may be elsewhere.
             Err(_) => unopened += 1,
         }
@@ -262,7 +262,7 @@ fn read_content(
     Ok(Content {
         position,
         objects,
-        damaged: damaged_values,
+        corrupted: corrupted_values,
         hash: hash.finish(),
     })
 }
@@ -322,7 +322,7 @@ fn remove_old(folder: &Path, keep: usize, newest: &Manifest) -> Result<Vec<PathB
         }
         match read_manifest(&found.path()) {
             Ok(manifest) if manifest.store == newest.store => {
-                backups.push((found.path(), manifest.damaged.is_empty()));
+                backups.push((found.path(), manifest.corrupted.is_empty()));
             }
             Ok(_) => {}
             Err(error) => tracing::warn!(%error, "a backup has no readable manifest and is left alone"),

@@ -121,7 +121,7 @@ pub(crate) fn parse_history_key(key: &[u8]) -> Option<Revision> {
     (index == [0, 0]).then_some(Revision(u64::from_be_bytes(*revision)))
 }
 
-/// How the engine treats damage of its log.
+/// How the engine treats corruption of its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recovery {
     /// Refuse it, except for an incomplete record at the very end.
@@ -624,9 +624,9 @@ mod tests {
         );
     }
 
-    /// A file of history that ends with the record at the floor must not be removed.
+    /// A file of history that ends with the record at the compaction revision must not be removed.
     #[test]
-    fn a_file_with_the_record_at_the_floor_is_kept() {
+    fn a_file_with_the_record_at_the_compaction_revision_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let engine = Engine::open(folder.path(), Access::Create, Recovery::Strict).unwrap();
         let write = |revisions: std::ops::RangeInclusive<u64>| {
@@ -666,7 +666,7 @@ mod tests {
             let waited = began.elapsed();
             assert!(
                 waited < Duration::from_secs(30),
-                "the file holds only records below the floor"
+                "the file holds only records below the compaction revision"
             );
             std::thread::yield_now();
         }
@@ -704,7 +704,7 @@ mod tests {
             ("paranoid_checks", "true"),
             ("max_open_files", "-1"),
             ("max_bgerror_resume_count", "0"),
-            // What is recovered from the log is flushed before the first write: floors found by a start are durable.
+            // What is recovered from the log is flushed before the first write: compaction revisions found by a start are durable.
             ("avoid_flush_during_recovery", "false"),
             ("use_fsync", "false"),
         ];

@@ -197,7 +197,7 @@ impl CommitThread {
                 wanted,
                 queued,
                 reply,
-            } => Reply::Compact(reply, batch.raise_floors(parts, wanted, queued)),
+            } => Reply::Compact(reply, batch.raise_compaction_revisions(parts, wanted, queued)),
         };
         let replies = messages.into_iter().map(reply).collect();
         batch.finish();
@@ -214,7 +214,8 @@ impl CommitThread {
         }
         fail::fail_point!("commit-before-sync");
         let syncing = Stopwatch::start();
-        // Files of history are removed soon after: floors that a loss of power could revert would leave a gap below them.
+        // Files of history are removed soon after: compaction revisions that a loss of power could revert would leave a gap below
+        // them.
         let sync = is_strict || batch.compaction.is_some();
         let size = self.write(&batch.steps, sync)?;
         observe(&self.stages.sync, syncing);
@@ -226,7 +227,9 @@ impl CommitThread {
             })?;
         }
         if let Some(compaction) = &batch.compaction {
-            self.parts.retention.set_durable_floor(compaction.below);
+            self.parts
+                .retention
+                .set_durable_compaction_revision(compaction.below);
             observe(&self.parts.metrics.compaction_seconds, compaction.since);
         }
         Ok(())

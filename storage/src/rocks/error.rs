@@ -66,8 +66,8 @@ impl EngineError {
         }
     }
 
-    /// Whether the data is damaged, rather than not accessible now.
-    pub(crate) fn is_damage(&self) -> bool {
+    /// Whether the data is corrupted, rather than not accessible now.
+    pub(crate) fn is_corruption(&self) -> bool {
         matches!(
             self,
             Self::Corruption(_) | Self::Missing(_) | Self::MissingFamily(_)
@@ -163,12 +163,12 @@ pub enum OpenError {
         /// The files of the log and their sizes.
         logs: String,
     },
-    /// The store is damaged.
+    /// The store is corrupted.
     #[error(
         "the store is corrupted: {what}. Restore a backup, or recover what can be read with `drydock-apiserver storage \
          recover --accept-loss`"
     )]
-    Damaged {
+    Corrupted {
         /// What was found.
         what: String,
     },
@@ -187,8 +187,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    pub(crate) fn damaged(what: impl Into<String>) -> Self {
-        Self::Damaged { what: what.into() }
+    pub(crate) fn corrupted(what: impl Into<String>) -> Self {
+        Self::Corrupted { what: what.into() }
     }
 
     /// An error about a file or folder.
@@ -216,7 +216,7 @@ impl From<EngineError> for OpenError {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::NoSpace(what) => Self::NoSpace { what },
-            error if error.is_damage() => Self::damaged(error.to_string()),
+            error if error.is_corruption() => Self::corrupted(error.to_string()),
             error => Self::Engine {
                 reason: error.to_string(),
             },
@@ -229,12 +229,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_errors_about_the_data_are_damage() {
+    fn only_errors_about_the_data_are_corruption() {
         let classify = |kind: &str, text: &str| match OpenError::from(match kind {
             "argument" => EngineError::from_argument(text.to_owned()),
             _ => EngineError::from_io(text.to_owned()),
         }) {
-            OpenError::Damaged { .. } => "damaged",
+            OpenError::Corrupted { .. } => "corrupted",
             OpenError::NoSpace { .. } => "no space",
             OpenError::Engine { .. } => "engine",
             other => panic!("{other}"),
@@ -268,17 +268,17 @@ mod tests {
             (
                 "io",
                 "IO error: No such file or directory: While opening a file: /d/db/MANIFEST-9",
-                "damaged",
+                "corrupted",
             ),
             (
                 "argument",
                 "Invalid argument: /d/db/CURRENT: does not exist (create_if_missing is false)",
-                "damaged",
+                "corrupted",
             ),
             (
                 "argument",
                 "Invalid argument: Column family not found: meta",
-                "damaged",
+                "corrupted",
             ),
             ("argument", "Invalid argument: bad option", "engine"),
         ] {

@@ -15,7 +15,7 @@ pub(crate) fn mark_path(folder: &Path) -> PathBuf {
     folder.join("mark")
 }
 
-/// Where the recovered store is written before it replaces the damaged one.
+/// Where the recovered store is written before it replaces the corrupted one.
 pub(crate) const RECOVERING: &str = "recovering";
 
 /// Whether a recovery was interrupted while it replaced the store.

@@ -46,7 +46,7 @@ impl Format {
     pub(crate) fn check(&self, levels: Levels) -> Result<(), OpenError> {
         let feature_level = levels.feature_level.unwrap_or(levels.format);
         if levels.format > u64::from(self.version) || feature_level > levels.format || feature_level == 0 {
-            return Err(OpenError::damaged(format!(
+            return Err(OpenError::corrupted(format!(
                 "the file format has version {}, the engine {} with feature level {feature_level}",
                 self.version, levels.format
             )));
@@ -79,7 +79,7 @@ impl Format {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(OpenError::io(&path, source)),
         };
-        let format: Self = serde_json::from_slice(&text).map_err(|error| OpenError::Damaged {
+        let format: Self = serde_json::from_slice(&text).map_err(|error| OpenError::Corrupted {
             what: format!("the file {} does not parse: {error}", path.display()),
         })?;
         if format.oldest_reader > CURRENT || format.oldest_writer > CURRENT {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn engine_numbers_above_those_of_the_file_are_damage() {
+    fn engine_numbers_above_those_of_the_file_are_corruption() {
         for (file, format, feature_level, expected) in [
             (1, 1, Some(1), "opens"),
             (1, 1, None, "opens"),
@@ -247,7 +247,7 @@ mod tests {
                     supported: 1,
                     ..
                 }) => "too new",
-                Err(OpenError::Damaged { .. }) => "damaged",
+                Err(OpenError::Corrupted { .. }) => "corrupted",
                 Err(other) => panic!("{other}"),
             };
             assert_eq!(found, expected, "{} {levels:?}", file.version);
@@ -255,12 +255,12 @@ mod tests {
     }
 
     #[test]
-    fn a_format_that_does_not_parse_is_damage() {
+    fn a_format_that_does_not_parse_is_corruption() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("format"), b"{").unwrap();
         assert!(matches!(
             Format::read(folder.path()),
-            Err(OpenError::Damaged { .. })
+            Err(OpenError::Corrupted { .. })
         ));
     }
 }

@@ -39,8 +39,8 @@ impl RocksStore {
 
     /// Keys whose value failed its checksum when the store was opened, and that are still there.
     #[must_use]
-    pub fn damaged(&self) -> Vec<Key> {
-        self.parts.published.index().damaged().cloned().collect()
+    pub fn corrupted(&self) -> Vec<Key> {
+        self.parts.published.index().corrupted().cloned().collect()
     }
 
     /// How many values are sealed and did not open.

@@ -1,7 +1,7 @@
 //! Reads history from disk.
 //!
 //! History is dense: every revision from the oldest kept to the newest has one record, with the value before and after
-//! its change. A missing record, or one at the wrong key, is damage.
+//! its change. A missing record, or one at the wrong key, is corruption.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ const READ_BYTES: usize = 4 << 20;
 pub(crate) enum HistoryError {
     /// The engine failed.
     Engine(EngineError),
-    /// A record is damaged or missing.
-    Damaged {
+    /// A record is corrupted or missing.
+    Corrupted {
         /// Where.
         revision: Revision,
         /// What was found.
@@ -44,15 +44,15 @@ impl From<EngineError> for HistoryError {
 impl HistoryError {
     pub(crate) fn record(revision: Revision, error: &RecordError) -> Self {
         let reason = error.to_string();
-        if error.is_damage() {
-            Self::Damaged { revision, reason }
+        if error.is_corruption() {
+            Self::Corrupted { revision, reason }
         } else {
             Self::Sealed { revision, reason }
         }
     }
 
     fn missing(revision: Revision) -> Self {
-        Self::Damaged {
+        Self::Corrupted {
             revision,
             reason: "it is missing".to_owned(),
         }
@@ -71,7 +71,7 @@ pub(crate) fn walk(
     while let Some((key, bytes)) = rows.next()? {
         let size = key.len() + bytes.len();
         let Some(revision) = parse_history_key(key) else {
-            return Err(HistoryError::Damaged {
+            return Err(HistoryError::Corrupted {
                 revision: from,
                 reason: "the key of a record is malformed".to_owned(),
             });

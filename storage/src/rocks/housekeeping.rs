@@ -3,8 +3,8 @@
 //! One thread syncs the mark (and the log, in relaxed mode), so that nothing delays the promise of relaxed mode. Another
 //! one measures the disk and the engine, opens values that did
 //! not open before, has history older than the window dropped, and removes whole files below the
-//! durable floor. They affect commits only through the queue. A panic of either poisons the store: without them the disk
-//! fills, or the promise is not kept.
+//! durable compaction revision. They affect commits only through the queue. A panic of either poisons the store: without them the
+//! disk fills, or the promise is not kept.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -31,7 +31,7 @@ const MEASURE_EVERY: Duration = Duration::from_secs(5);
 const COMPACT_EVERY: Duration = Duration::from_mins(1);
 /// When a failed compaction is retried.
 const COMPACT_RETRY: Duration = Duration::from_secs(5);
-/// How often whole files below the floor are removed.
+/// How often whole files below the compaction revision are removed.
 const DROP_FILES_EVERY: Duration = Duration::from_mins(10);
 
 /// Tells threads to stop.
@@ -193,8 +193,10 @@ impl Housekeeping {
     fn measure(&self) -> bool {
         let parts = &*self.parts;
         parts.retention.observe_window();
-        let floor = parts.retention.floors().listable_from;
-        parts.past_reads.drop_stale(floor, parts.retention.now_ms());
+        let compaction_revision = parts.retention.compaction_revisions().listable_from;
+        parts
+            .past_reads
+            .drop_stale(compaction_revision, parts.retention.now_ms());
         if let Ok(engine) = parts.lifecycle.engine() {
             parts.observe_pressure(&engine);
         }
@@ -221,7 +223,7 @@ impl Housekeeping {
         }
     }
 
-    /// Asks the commit thread to raise the floors to the start of the window; none if they are there.
+    /// Asks the commit thread to raise the compaction revisions to the start of the window; none if they are there.
     fn begin_compaction(&self) -> Option<Compacting> {
         let parts = &*self.parts;
         let wanted = parts
@@ -251,7 +253,7 @@ impl Housekeeping {
         false
     }
 
-    /// Removes files below the durable floor: the published one may be above what a start would find.
+    /// Removes files below the durable compaction revision: the published one may be above what a start would find.
     pub(crate) fn drop_files(&self) {
         fail::fail_point!("compact-between-families");
         if self.parts.lifecycle.is_poisoned() {
@@ -260,7 +262,7 @@ impl Housekeeping {
         let Ok(engine) = self.parts.lifecycle.engine() else {
             return;
         };
-        if let Err(error) = engine.drop_history_files(self.parts.retention.durable_floor()) {
+        if let Err(error) = engine.drop_history_files(self.parts.retention.durable_compaction_revision()) {
             tracing::warn!(%error, "files of old history were not removed");
         }
     }

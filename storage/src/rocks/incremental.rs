@@ -62,8 +62,9 @@ pub struct IncrementalReport {
     pub bytes: u64,
     /// How many backups the folder holds.
     pub kept: usize,
-    /// Keys whose value is known to be damaged: they cannot be restored from it.
-    pub damaged: Vec<String>,
+    /// Keys whose value is known to be corrupted: they cannot be restored from it.
+    #[serde(rename = "damaged")]
+    pub corrupted: Vec<String>,
 }
 
 /// An incremental backup that can be restored.
@@ -136,7 +137,7 @@ impl RocksStore {
     }
 
     /// Adds a backup to a folder of incremental backups, on any volume, and keeps the newest `keep` (0: all), or all of
-    /// them while a value is damaged. Blocks, also while another backup is taken; writes go on.
+    /// them while a value is corrupted. Blocks, also while another backup is taken; writes go on.
     ///
     /// # Errors
     /// The disks, also if the store's is nearly full; a folder with backups of another store; backups whose files have
@@ -166,7 +167,7 @@ impl RocksStore {
         let newest = backups
             .get_backup_info()
             .pop()
-            .ok_or_else(|| MaintenanceError::Damaged {
+            .ok_or_else(|| MaintenanceError::Corrupted {
                 path: folder.to_owned(),
                 what: "the engine does not list the backup it has just taken".to_owned(),
             })?;
@@ -185,9 +186,9 @@ impl RocksStore {
         let text = serde_json::to_vec_pretty(&manifest).map_err(|error| at(&path)(error.into()))?;
         write_durably(&path, &text).map_err(at(&path))?;
         fail::fail_point!("copy-before-purge");
-        let damaged = self.damaged();
-        // An older one may hold the last good copy of a damaged value.
-        if keep > 0 && damaged.is_empty() {
+        let corrupted = self.corrupted();
+        // An older one may hold the last good copy of a corrupted value.
+        if keep > 0 && corrupted.is_empty() {
             purge(&mut backups, folder, keep)?;
         }
         fail::fail_point!("copy-before-removal");
@@ -211,12 +212,12 @@ impl RocksStore {
             files: newest.num_files,
             bytes: newest.size,
             kept,
-            damaged: damaged.iter().map(ToString::to_string).collect(),
+            corrupted: corrupted.iter().map(ToString::to_string).collect(),
         })
     }
 }
 
-/// Makes the engine forget a backup, so that the next backup removes its files instead of sharing a damaged one. The binding
+/// Makes the engine forget a backup, so that the next backup removes its files instead of sharing a corrupted one. The binding
 /// can delete only the oldest backups, so this removes the file in which the engine records the backup.
 fn discard(folder: &Path, backup: u32) {
     let path = folder.join(ENGINE).join("meta").join(backup.to_string());
@@ -285,7 +286,7 @@ impl Copy {
         let position = recover::position(&engine.view())?;
         if position.store != self.manifest.store {
             let what = "it belongs to another store than its manifest".to_owned();
-            return Err(MaintenanceError::Damaged { path, what });
+            return Err(MaintenanceError::Corrupted { path, what });
         }
         Ok(Source {
             engine,
@@ -303,7 +304,7 @@ fn manifest_path(folder: &Path, backup: u32) -> PathBuf {
 
 fn read(path: &Path) -> Result<Manifest, MaintenanceError> {
     let text = std::fs::read(path).map_err(at(path))?;
-    serde_json::from_slice(&text).map_err(|error| MaintenanceError::Damaged {
+    serde_json::from_slice(&text).map_err(|error| MaintenanceError::Corrupted {
         path: path.to_owned(),
         what: format!("it is not a manifest of an incremental backup: {error}"),
     })
@@ -335,12 +336,12 @@ fn open(folder: &Path) -> Result<BackupEngine, MaintenanceError> {
     opened().map_err(|error| failed(folder, error.into()))
 }
 
-/// An error of the engine in a backup. Damage there is not damage of the store.
+/// An error of the engine in a backup. Corruption there is not corruption of the store.
 fn failed(path: &Path, error: EngineError) -> MaintenanceError {
-    if !error.is_damage() {
+    if !error.is_corruption() {
         return error.into();
     }
-    MaintenanceError::Damaged {
+    MaintenanceError::Corrupted {
         path: path.to_owned(),
         what: error.to_string(),
     }

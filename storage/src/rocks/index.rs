@@ -16,7 +16,7 @@ pub(crate) enum Slot {
     /// A value that passed its checks.
     Whole(Entry),
     /// A value that failed its checksum when it was loaded; its revisions are known.
-    Damaged(Place),
+    Corrupted(Place),
     /// A value that is sealed and did not open when it was loaded, and why. Housekeeping tries again.
     Sealed(Place, Arc<str>),
 }
@@ -28,14 +28,14 @@ impl Slot {
                 created: entry.created,
                 modified: entry.modified,
             },
-            Self::Damaged(place) | Self::Sealed(place, _) => *place,
+            Self::Corrupted(place) | Self::Sealed(place, _) => *place,
         }
     }
 
     fn bytes(&self) -> u64 {
         match self {
             Self::Whole(entry) => entry.value.bytes.len() as u64,
-            Self::Damaged(_) | Self::Sealed(..) => 0,
+            Self::Corrupted(_) | Self::Sealed(..) => 0,
         }
     }
 
@@ -43,20 +43,20 @@ impl Slot {
     pub(crate) fn why_unread(&self) -> Option<Unread> {
         match self {
             Self::Whole(_) => None,
-            Self::Damaged(_) => Some(Unread::Damaged),
+            Self::Corrupted(_) => Some(Unread::Corrupted),
             Self::Sealed(_, reason) => Some(Unread::Sealed(Arc::clone(reason))),
         }
     }
 
     /// The error of a read of it, whose value cannot be read.
     pub(crate) fn unread(&self, key: &Key) -> StoreError {
-        self.why_unread().unwrap_or(Unread::Damaged).error(key)
+        self.why_unread().unwrap_or(Unread::Corrupted).error(key)
     }
 }
 
 /// The error for a key whose value failed its checksum.
-pub(crate) fn damaged(key: &Key) -> StoreError {
-    Unread::Damaged.error(key)
+pub(crate) fn corrupted(key: &Key) -> StoreError {
+    Unread::Corrupted.error(key)
 }
 
 /// The conflict of a write that expects `base` of a key which holds `found` at `revision`, if it is one.
@@ -81,7 +81,7 @@ pub(crate) fn conflict(
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     slots: HashMap<Key, Slot>,
-    /// Keys whose value is damaged or sealed.
+    /// Keys whose value is corrupted or sealed.
     unread: BTreeSet<Key>,
     revision: Revision,
     bytes: u64,
@@ -109,7 +109,7 @@ impl Index {
         self.slots.get_key_value(text)
     }
 
-    /// The entry of a key; an error when its value is damaged.
+    /// The entry of a key; an error when its value is corrupted.
     pub(crate) fn entry(&self, key: &Key) -> Result<Option<&Entry>, StoreError> {
         match self.slots.get(key) {
             None => Ok(None),
@@ -128,10 +128,10 @@ impl Index {
         self.unread.iter().filter_map(|key| self.slots.get_key_value(key))
     }
 
-    /// Keys whose value is damaged.
-    pub(crate) fn damaged(&self) -> impl Iterator<Item = &Key> {
+    /// Keys whose value is corrupted.
+    pub(crate) fn corrupted(&self) -> impl Iterator<Item = &Key> {
         self.unread()
-            .filter_map(|(key, slot)| matches!(slot, Slot::Damaged(_)).then_some(key))
+            .filter_map(|(key, slot)| matches!(slot, Slot::Corrupted(_)).then_some(key))
     }
 
     /// Keys whose value is sealed and did not open, and why.

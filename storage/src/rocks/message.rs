@@ -4,7 +4,7 @@ use tokio::sync::oneshot;
 
 use super::prepare::Prepared;
 use crate::clock::Stopwatch;
-use crate::{Floors, Outcome, StoreError};
+use crate::{CompactionRevisions, Outcome, StoreError};
 
 /// The results of the transactions of one message, in their order.
 pub(crate) type Results = Vec<Result<Outcome, StoreError>>;
@@ -17,9 +17,9 @@ pub(crate) enum Message {
         queued: Stopwatch,
         reply: oneshot::Sender<Results>,
     },
-    /// Raise the floors and drop history below them.
+    /// Raise the compaction revisions and drop history below them.
     Compact {
-        wanted: Floors,
+        wanted: CompactionRevisions,
         queued: Stopwatch,
         reply: oneshot::Sender<Result<(), StoreError>>,
     },

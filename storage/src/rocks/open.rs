@@ -56,7 +56,8 @@ pub struct Opened {
     /// After a loss of power in relaxed mode: the store continues at its ceiling and every client must list again.
     pub resumed_at_ceiling: bool,
     /// Keys whose value fails its checksum. Reads of them fail until they are removed or restored.
-    pub damaged: Vec<String>,
+    #[serde(rename = "damaged")]
+    pub corrupted: Vec<String>,
     /// How many values are sealed and did not open. Reads of them fail until they do.
     pub unopened: u64,
     /// Why the first of them did not open.
@@ -99,20 +100,29 @@ impl RocksStore {
         let records = Records::new(Arc::clone(&options.seal));
         let loaded = load(&options, &records, &format, mark, volume)?;
         let probed = probe_disk(&options, space)?;
-        let recover::Position { revision, floors, .. } = loaded.position;
+        let recover::Position {
+            revision,
+            compaction_revisions,
+            ..
+        } = loaded.position;
         let (objects, object_bytes) = loaded.content.index.size();
         let opened = Opened {
             store: format.store,
             is_new,
             revision: revision.0,
-            listable_from: floors.listable_from.0,
-            watchable_from: floors.watchable_from.0,
+            listable_from: compaction_revisions.listable_from.0,
+            watchable_from: compaction_revisions.watchable_from.0,
             objects,
             object_bytes,
             history_records: loaded.content.history_records,
             had_torn_tail: loaded.had_torn_tail,
             resumed_at_ceiling: loaded.resumed_at_ceiling,
-            damaged: loaded.content.index.damaged().map(ToString::to_string).collect(),
+            corrupted: loaded
+                .content
+                .index
+                .corrupted()
+                .map(ToString::to_string)
+                .collect(),
             unopened: loaded.content.index.sealed().count() as u64,
             unopened_because: loaded
                 .content
@@ -149,14 +159,14 @@ fn read_or_create_format(options: &Options) -> Result<(Format, bool), OpenError>
 fn open_mark(folder: &Path, format: &Format) -> Result<(MarkFile, Mark), OpenError> {
     let path = mark_path(folder);
     let (file, mark) = MarkFile::open(&path).map_err(|error| no_mark(&path, error))?;
-    let mark = mark.ok_or_else(|| OpenError::damaged("the commit mark is unreadable"))?;
+    let mark = mark.ok_or_else(|| OpenError::corrupted("the commit mark is unreadable"))?;
     check_identity("the commit mark", mark.store, format.store)?;
     Ok((file, mark))
 }
 
 pub(crate) fn no_mark(path: &Path, error: io::Error) -> OpenError {
     if error.kind() == io::ErrorKind::NotFound {
-        OpenError::damaged("the commit mark is missing: cannot verify that acknowledged writes are present")
+        OpenError::corrupted("the commit mark is missing: cannot verify that acknowledged writes are present")
     } else {
         OpenError::io(path, error)
     }
@@ -248,12 +258,12 @@ fn start(
         .map_err(io_error(&mark_path(&folder)))?;
     let mark = CommitMark::new(mark_file, mark, Arc::clone(&options.clock));
     let background_work = options.background_work;
-    let damaged = content.index.damaged().count();
+    let corrupted = content.index.corrupted().count();
     let found = Found {
         index: content.index,
         recent,
         timeline: content.timeline,
-        floors: position.floors,
+        compaction_revisions: position.compaction_revisions,
         origin: position.origin,
         space,
     };
@@ -261,7 +271,7 @@ fn start(
     if loaded.had_torn_tail {
         parts.metrics.recovered_tail.inc();
     }
-    parts.metrics.checksum_failures.inc_by(damaged as u64);
+    parts.metrics.checksum_failures.inc_by(corrupted as u64);
     fail::fail_point!("open-before-threads");
     let commit = CommitThread::new(Arc::clone(&parts), engine, content.last_ms, ceiling);
     let threads = Threads::spawn(&parts, commit, background_work, engine_closed);
@@ -290,7 +300,7 @@ pub(crate) fn check_identity(whose: &str, found: Uuid, expected: Uuid) -> Result
     if found == expected {
         return Ok(());
     }
-    Err(OpenError::damaged(format!(
+    Err(OpenError::corrupted(format!(
         "{whose} belongs to the store {found}, the directory to {expected}"
     )))
 }
@@ -298,10 +308,10 @@ pub(crate) fn check_identity(whose: &str, found: Uuid, expected: Uuid) -> Result
 /// Refuses a folder without a format file that holds a store, or part of one: the format file is written last.
 fn refuse_leftovers(folder: &Path) -> Result<(), OpenError> {
     if is_interrupted(folder) {
-        return Err(OpenError::damaged("a recovery was interrupted, repeat it"));
+        return Err(OpenError::corrupted("a recovery was interrupted, repeat it"));
     }
     if is_unfinished(folder) {
-        return Err(OpenError::damaged(
+        return Err(OpenError::corrupted(
             "a restore or an import was interrupted, repeat it into a new directory",
         ));
     }
@@ -335,7 +345,7 @@ pub(crate) fn refuse_lost_format(folder: &Path) -> Result<(), OpenError> {
     };
     let has_writes = mark.is_some_and(|mark| mark.synced > Revision::INITIAL || mark.is_clean);
     if has_writes || (has_engine(folder) && mark.is_none()) {
-        return Err(OpenError::damaged("the file format of the store is missing"));
+        return Err(OpenError::corrupted("the file format of the store is missing"));
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use crate::metrics::{CommitCounters, Metrics, gauge_value};
 use crate::options::{Durability, FreeSpace, Options};
 use crate::record::Records;
 use crate::sync::lock;
-use crate::{Event, Floors, Revision};
+use crate::{CompactionRevisions, Event, Revision};
 
 /// The parts of an open store. Shared by its threads, its handles and its watches.
 pub(crate) struct Parts {
@@ -32,7 +32,7 @@ pub(crate) struct Parts {
     pub(crate) queue: Queue<Message>,
     /// Index, newest revision and recent events.
     pub(crate) published: Published,
-    /// Floors and times of history.
+    /// Compaction revisions and times of history.
     pub(crate) retention: Retention,
     /// Health and the engine.
     pub(crate) lifecycle: Lifecycle,
@@ -72,7 +72,7 @@ pub(crate) struct Found {
     /// The newest events.
     pub(crate) recent: Vec<Event>,
     pub(crate) timeline: Timeline,
-    pub(crate) floors: Floors,
+    pub(crate) compaction_revisions: CompactionRevisions,
     pub(crate) origin: Revision,
     pub(crate) space: FreeSpace,
 }
@@ -97,7 +97,13 @@ impl Parts {
             records,
             queue: Queue::new(limit, BATCH, Arc::clone(&options.clock), &metrics),
             published: Published::new(found.index, found.recent, &metrics),
-            retention: Retention::new(&options, found.origin, found.floors, found.timeline, &metrics),
+            retention: Retention::new(
+                &options,
+                found.origin,
+                found.compaction_revisions,
+                found.timeline,
+                &metrics,
+            ),
             lifecycle: Lifecycle::new(Some(engine), metrics.health.clone()),
             capacity: Capacity::new(&options, found.space, &metrics),
             mark,

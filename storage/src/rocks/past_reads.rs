@@ -72,11 +72,12 @@ impl PastReads {
         drop(before);
     }
 
-    /// Drops kept changes whose next page was not read in time or is below the floor. Not to be called by the commit
+    /// Drops kept changes whose next page was not read in time or is below the compaction revision. Not to be called by the commit
     /// thread: dropping them takes time.
-    pub(crate) fn drop_stale(&self, floor: Revision, now_ms: u64) {
-        let stale = lock(&self.kept)
-            .take_if(|kept| kept.revision < floor || now_ms.saturating_sub(kept.kept_at_ms) >= KEPT_MS);
+    pub(crate) fn drop_stale(&self, compaction_revision: Revision, now_ms: u64) {
+        let stale = lock(&self.kept).take_if(|kept| {
+            kept.revision < compaction_revision || now_ms.saturating_sub(kept.kept_at_ms) >= KEPT_MS
+        });
         drop(stale);
     }
 }

@@ -23,8 +23,8 @@ pub(crate) struct Prepared {
     pub(crate) history_body: Vec<u8>,
     /// The revision of the value before that `history_body` holds.
     pub(crate) assumed: Option<Revision>,
-    /// Whether it may delete a key whose value is damaged.
-    pub(crate) may_remove_damaged: bool,
+    /// Whether it may delete a key whose value is corrupted.
+    pub(crate) may_remove_corrupted: bool,
 }
 
 impl Prepared {
@@ -40,7 +40,7 @@ impl Prepared {
 fn readable(slot: Option<&Slot>) -> Option<&Entry> {
     match slot {
         Some(Slot::Whole(entry)) => Some(entry),
-        Some(Slot::Damaged(_) | Slot::Sealed(..)) | None => None,
+        Some(Slot::Corrupted(_) | Slot::Sealed(..)) | None => None,
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn prepare(
         state_body,
         history_body,
         assumed: before.map(|entry| entry.modified),
-        may_remove_damaged: false,
+        may_remove_corrupted: false,
         key,
     })
 }

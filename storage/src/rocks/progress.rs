@@ -42,7 +42,7 @@ pub enum MaintenanceError {
     },
     /// A backup or an export has changed since it was written.
     #[error("{path} is corrupted: {what}. Use another one")]
-    Damaged {
+    Corrupted {
         /// The file or folder.
         path: PathBuf,
         /// What was found.

@@ -7,11 +7,11 @@
 use super::column_families::{Engine, Meta, View};
 use super::error::EngineError;
 use super::history::HistoryError;
-use super::index::{Slot, damaged};
+use super::index::{Slot, corrupted};
 use super::parts::Parts;
 use super::past_reads::{UndoError, Undone};
 use crate::record::{Place, StoredState};
-use crate::{At, Damaged, Entry, Key, KeyRange, Page, Revision, Scan, StoreError, Unread};
+use crate::{At, Corrupted, Entry, Key, KeyRange, Page, Revision, Scan, StoreError, Unread};
 
 /// The result of reading a page from a view.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) fn scan(
     page: &Page,
 ) -> Result<Scan, StoreError> {
     let published = &parts.published;
-    if page.damaged == Damaged::Refuse
+    if page.corrupted == Corrupted::Refuse
         && let Some((key, slot)) = published.index().first_unread(range)
     {
         return Err(slot.unread(key));
@@ -42,9 +42,9 @@ pub(crate) fn scan(
         };
         let view = engine.view();
         if at != At::Latest {
-            // After the snapshot: floors rise before history is dropped, so the snapshot has what is above them now.
-            let floors = parts.retention.floors();
-            floors.check_listable(revision, published.current())?;
+            // After the snapshot: compaction revisions rise before history is dropped, so the snapshot has what is above them now.
+            let compaction_revisions = parts.retention.compaction_revisions();
+            compaction_revisions.check_listable(revision, published.current())?;
         }
         match attempt(parts, &view, range, revision, page)? {
             Attempt::Done(scan) => return Ok(scan),
@@ -52,7 +52,7 @@ pub(crate) fn scan(
             Attempt::Compacted => {
                 return Err(StoreError::Compacted {
                     requested: revision,
-                    floor: parts.retention.floors().listable_from,
+                    compaction_revision: parts.retention.compaction_revisions().listable_from,
                 });
             }
         }
@@ -76,12 +76,14 @@ pub(crate) fn attempt(
     let mut undone = parts.past_reads.resume(range, revision);
     match undone.extend(view, &parts.records, newest) {
         Ok(()) => {}
-        // Files of history are removed whatever snapshots there are: what is missing need not be damaged.
-        Err(_) if parts.retention.floors().watchable_from > revision.next() => return Ok(Attempt::Compacted),
+        // Files of history are removed whatever snapshots there are: what is missing need not be corrupted.
+        Err(_) if parts.retention.compaction_revisions().watchable_from > revision.next() => {
+            return Ok(Attempt::Compacted);
+        }
         Err(UndoError::TooMuch) => {
             return Err(StoreError::Compacted {
                 requested: revision,
-                floor: newest,
+                compaction_revision: newest,
             });
         }
         Err(UndoError::History(error)) => return Err(history_failed(parts, &error)),
@@ -103,24 +105,24 @@ impl Collected<'_> {
     /// Adds the next key; returns whether the page was full before.
     fn add(&mut self, key: Key, entry: Result<Entry, StoreError>) -> Result<bool, StoreError> {
         let entry = match entry {
-            Ok(entry) if entry.value.is_unreadable() => Err(damaged(&key)),
+            Ok(entry) if entry.value.is_unreadable() => Err(corrupted(&key)),
             entry => entry,
         };
         match entry {
-            // Where a page ends does not depend on damage after it.
+            // Where a page ends does not depend on corruption after it.
             Ok(_) if self.page.limit != 0 && self.scan.entries.len() == self.page.limit => {
                 self.scan.more = true;
-                // Damaged keys after the last entry belong to the next page, which begins there.
+                // Corrupted keys after the last entry belong to the next page, which begins there.
                 if let Some((last, _)) = self.scan.entries.last() {
-                    let part = self.scan.damaged.partition_point(|(key, _)| key < last);
-                    self.scan.damaged.truncate(part);
+                    let part = self.scan.corrupted.partition_point(|(key, _)| key < last);
+                    self.scan.corrupted.truncate(part);
                 }
                 return Ok(true);
             }
             Ok(entry) => self.scan.entries.push((key, entry)),
             Err(error) => match Unread::of(&error) {
-                Some(unread) if self.page.damaged == Damaged::SetApart => {
-                    self.scan.damaged.push((key, unread));
+                Some(unread) if self.page.corrupted == Corrupted::SetApart => {
+                    self.scan.corrupted.push((key, unread));
                 }
                 _ => return Err(error),
             },
@@ -141,7 +143,7 @@ fn collect(
     let scan = Scan {
         revision,
         entries: Vec::new(),
-        damaged: Vec::new(),
+        corrupted: Vec::new(),
         more: false,
     };
     let mut collected = Collected { scan, page };
@@ -187,7 +189,7 @@ fn collect(
     Ok(collected.scan)
 }
 
-/// Key and entry of a row whose key did not change between `revision` and the snapshot; the inner error is damage of its
+/// Key and entry of a row whose key did not change between `revision` and the snapshot; the inner error is corruption of its
 /// value.
 ///
 /// If the index holds the key as of that revision or before, it is the same entry: its bytes are shared and the row is not
@@ -203,7 +205,9 @@ fn row(
             return Ok((key.clone(), Ok(entry.clone())));
         }
         // Counted when the store was opened.
-        Some((key, slot @ (Slot::Damaged(place) | Slot::Sealed(place, _)))) if place.modified <= revision => {
+        Some((key, slot @ (Slot::Corrupted(place) | Slot::Sealed(place, _))))
+            if place.modified <= revision =>
+        {
             return Ok((key.clone(), Err(slot.unread(key))));
         }
         _ => {}
@@ -219,7 +223,7 @@ fn row(
         })
     });
     let entry = decoded.map_err(|error| {
-        if error.is_damage() {
+        if error.is_corruption() {
             parts.metrics.checksum_failures.inc();
         }
         error.of_read(key.as_str())
@@ -240,7 +244,7 @@ pub(crate) fn is_stale(parts: &Parts, engine: &Engine, key: &Key, at: Revision) 
 }
 
 pub(crate) fn engine_failed(error: &EngineError) -> StoreError {
-    if !error.is_damage() {
+    if !error.is_corruption() {
         return StoreError::Unavailable {
             reason: error.to_string(),
         };
@@ -258,7 +262,7 @@ fn history_failed(parts: &Parts, error: &HistoryError) -> StoreError {
             key: format!("history of revision {revision}"),
             reason: reason.clone(),
         },
-        HistoryError::Damaged { revision, reason } => {
+        HistoryError::Corrupted { revision, reason } => {
             parts.metrics.checksum_failures.inc();
             StoreError::Corrupt {
                 key: format!("history of revision {revision}"),

@@ -8,7 +8,7 @@
 //! 4. load `state` into the index and check every value;
 //! 5. read `history` once: it must be dense and agree with `state` on every key; its end goes into the tail in memory.
 //!
-//! Structural damage refuses the start. A value that fails its checksum is set apart.
+//! Structural corruption refuses the start. A value that fails its checksum is set apart.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
@@ -24,14 +24,14 @@ use super::mark::Mark;
 use super::tail::{MAX_BYTES, MAX_REVISIONS};
 use super::timeline::Timeline;
 use crate::record::{Place, RecordError, Records, StoredState};
-use crate::{Entry, Event, EventKind, Floors, Key, Revision};
+use crate::{CompactionRevisions, Entry, Event, EventKind, Key, Revision};
 
 /// The numbers of `meta`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) store: Uuid,
     pub(crate) revision: Revision,
-    pub(crate) floors: Floors,
+    pub(crate) compaction_revisions: CompactionRevisions,
     pub(crate) origin: Revision,
     /// Relaxed mode of the last run: no revision above it was assigned.
     pub(crate) ceiling: Option<Revision>,
@@ -88,7 +88,7 @@ pub(crate) fn open_engine(folder: &Path, mark: &Mark, access: Access) -> Result<
         // which would flush what can be read and drop the rest of the log.
         let reader = match Engine::open(folder, Access::ReadOnly, Recovery::Strict) {
             Ok(reader) => is_checked(reader, false)?,
-            Err(OpenError::Damaged { .. }) => {
+            Err(OpenError::Corrupted { .. }) => {
                 let reader = Engine::open(folder, Access::ReadOnly, Recovery::PointInTime)?;
                 is_checked(reader, true)?
             }
@@ -106,14 +106,14 @@ pub(crate) fn open_engine(folder: &Path, mark: &Mark, access: Access) -> Result<
     }
     let strict = match Engine::open(folder, access, Recovery::Strict) {
         Ok(engine) => return is_checked(engine, false),
-        Err(error @ OpenError::Damaged { .. }) => error,
+        Err(error @ OpenError::Corrupted { .. }) => error,
         // A full disk, missing rights, too many open files: not a torn log.
         Err(error) => return Err(error),
     };
     // Opened read-only, so that nothing changes whatever is found.
     let reader = match Engine::open(folder, Access::ReadOnly, Recovery::PointInTime) {
         Ok(reader) => is_checked(reader, true)?,
-        Err(OpenError::Damaged { .. }) => return Err(strict),
+        Err(OpenError::Corrupted { .. }) => return Err(strict),
         Err(error) => return Err(error),
     };
     if access == Access::ReadOnly {
@@ -158,7 +158,7 @@ fn logs(folder: &Path) -> String {
 pub(crate) fn levels(view: &View<'_>) -> Result<Levels, OpenError> {
     let format = view.meta(Meta::Format)?;
     Ok(Levels {
-        format: format.ok_or_else(|| OpenError::damaged("the number Format is missing"))?,
+        format: format.ok_or_else(|| OpenError::corrupted("the number Format is missing"))?,
         feature_level: view.meta(Meta::FeatureLevel)?,
     })
 }
@@ -169,11 +169,11 @@ pub(crate) fn position(view: &View<'_>) -> Result<Position, OpenError> {
         let found = view.meta(name)?;
         found
             .map(Revision)
-            .ok_or_else(|| OpenError::damaged(format!("the number {name:?} is missing")))
+            .ok_or_else(|| OpenError::corrupted(format!("the number {name:?} is missing")))
     };
     let store = view
         .store()?
-        .ok_or_else(|| OpenError::damaged("the identity of the store is missing"))?;
+        .ok_or_else(|| OpenError::corrupted("the identity of the store is missing"))?;
     let ceiling = view
         .meta(Meta::Ceiling)?
         .filter(|ceiling| *ceiling != 0)
@@ -181,27 +181,35 @@ pub(crate) fn position(view: &View<'_>) -> Result<Position, OpenError> {
     let position = Position {
         store,
         revision: number(Meta::Revision)?,
-        floors: Floors {
+        compaction_revisions: CompactionRevisions {
             listable_from: number(Meta::ListableFrom)?,
             watchable_from: number(Meta::WatchableFrom)?,
         },
         origin: number(Meta::Origin)?,
         ceiling,
     };
-    let Position { revision, floors, .. } = position;
-    let highest = floors.listable_from.max(floors.watchable_from);
-    if position.origin > revision || highest > revision.next() || floors.watchable_from > floors.listable_from
+    let Position {
+        revision,
+        compaction_revisions,
+        ..
+    } = position;
+    let highest = compaction_revisions
+        .listable_from
+        .max(compaction_revisions.watchable_from);
+    if position.origin > revision
+        || highest > revision.next()
+        || compaction_revisions.watchable_from > compaction_revisions.listable_from
     {
-        return Err(OpenError::damaged(format!(
+        return Err(OpenError::corrupted(format!(
             "its revisions contradict each other: {position:?}"
         )));
     }
     if let Some(last) = view.last_history()?
         && last != revision
-        && last >= floors.watchable_from
+        && last >= compaction_revisions.watchable_from
     {
         let what = format!("the newest history record is of revision {last}, the store is at {revision}");
-        return Err(OpenError::damaged(what));
+        return Err(OpenError::corrupted(what));
     }
     Ok(position)
 }
@@ -225,13 +233,13 @@ fn load_state(view: &View<'_>, records: &Records, revision: Revision) -> Result<
     let mut rows = view.state("", "")?;
     while let Some((key, record)) = rows.next()? {
         let text =
-            std::str::from_utf8(key).map_err(|_| OpenError::damaged("a key of the state is not text"))?;
-        let damaged = |error: RecordError| OpenError::damaged(format!("the record of {text}: {error}"));
-        let key = Key::parse(text).map_err(|error| damaged(error.into()))?;
-        let stored = StoredState::decode(&key, record).map_err(damaged)?;
+            std::str::from_utf8(key).map_err(|_| OpenError::corrupted("a key of the state is not text"))?;
+        let corrupted = |error: RecordError| OpenError::corrupted(format!("the record of {text}: {error}"));
+        let key = Key::parse(text).map_err(|error| corrupted(error.into()))?;
+        let stored = StoredState::decode(&key, record).map_err(corrupted)?;
         let place = stored.place();
         if place.modified > revision || place.created > place.modified {
-            return Err(damaged(RecordError::Future));
+            return Err(corrupted(RecordError::Future));
         }
         let slot = match records.value(&key, stored) {
             Ok(value) => Slot::Whole(Entry {
@@ -243,7 +251,7 @@ fn load_state(view: &View<'_>, records: &Records, revision: Revision) -> Result<
             Err(RecordError::Seal(error)) => Slot::Sealed(place, error.reason),
             Err(error) => {
                 tracing::error!(%key, %error, "a value is corrupted and was quarantined");
-                Slot::Damaged(place)
+                Slot::Corrupted(place)
             }
         };
         index.set(key, Some(slot));
@@ -252,7 +260,7 @@ fn load_state(view: &View<'_>, records: &Records, revision: Revision) -> Result<
 }
 
 /// The newest events, for the tail in memory: readers that reconnect after a restart then need no disk. Begins after the
-/// last damaged record, which must not be skipped.
+/// last corrupted record, which must not be skipped.
 pub(crate) fn recent(
     view: &View<'_>,
     records: &Records,
@@ -268,7 +276,7 @@ pub(crate) fn recent(
         match records.event(stored) {
             Ok(event) => events.push(event),
             Err(error) => {
-                if error.is_damage() {
+                if error.is_corruption() {
                     tracing::error!(%revision, %error, "a history record is corrupted: watches across it must start over");
                 }
                 // One that does not open now is read from the disk when somebody watches from there.
@@ -288,15 +296,17 @@ impl From<HistoryError> for OpenError {
                 key: format!("the history of revision {revision}"),
                 reason,
             },
-            HistoryError::Damaged { revision, reason } => {
-                Self::damaged(format!("the history of revision {revision}: {reason}"))
+            HistoryError::Corrupted { revision, reason } => {
+                Self::corrupted(format!("the history of revision {revision}: {reason}"))
             }
         }
     }
 }
 
 fn walk_history(view: &View<'_>, position: &Position, loaded: &mut Loaded) -> Result<(), OpenError> {
-    let before_first = position.origin.max(position.floors.watchable_from.previous());
+    let before_first = position
+        .origin
+        .max(position.compaction_revisions.watchable_from.previous());
     let mut density = Density::after(before_first);
     // What each key holds according to its newest record.
     let mut newest: HashMap<Key, Option<Place>> = HashMap::new();
@@ -304,7 +314,7 @@ fn walk_history(view: &View<'_>, position: &Position, loaded: &mut Loaded) -> Re
     walk(view, from, position.revision, |stored, size| {
         density.follow(&stored)?;
         let revision = stored.committed.revision;
-        let damaged = |reason: &str| HistoryError::Damaged {
+        let corrupted = |reason: &str| HistoryError::Corrupted {
             revision,
             reason: reason.to_owned(),
         };
@@ -312,7 +322,9 @@ fn walk_history(view: &View<'_>, position: &Position, loaded: &mut Loaded) -> Re
         if let Some(before) = newest.get(&stored.key)
             && before.map(|place| place.modified) != stored.previous
         {
-            return Err(damaged("it does not follow the record before it of the same key"));
+            return Err(corrupted(
+                "it does not follow the record before it of the same key",
+            ));
         }
         loaded.history_records += 1;
         loaded.last_ms = loaded.last_ms.max(stored.committed.at_ms);
@@ -328,12 +340,14 @@ fn walk_history(view: &View<'_>, position: &Position, loaded: &mut Loaded) -> Re
     .map_err(OpenError::from)?;
     for (key, expected) in &newest {
         if loaded.index.slot(key).map(Slot::place) != *expected {
-            return Err(OpenError::damaged(format!("state and history disagree on {key}")));
+            return Err(OpenError::corrupted(format!(
+                "state and history disagree on {key}"
+            )));
         }
     }
     for (key, slot) in loaded.index.iter() {
         if slot.place().modified >= from && !newest.contains_key(key) {
-            return Err(OpenError::damaged(format!(
+            return Err(OpenError::corrupted(format!(
                 "history has no record of the newest value of {key}"
             )));
         }
@@ -350,7 +364,7 @@ pub(crate) fn resume_at_ceiling(
 ) -> Result<Position, OpenError> {
     let resumed = Position {
         revision: ceiling,
-        floors: Floors {
+        compaction_revisions: CompactionRevisions {
             listable_from: ceiling,
             watchable_from: ceiling,
         },

@@ -91,7 +91,7 @@ impl Parts {
             Err(error) => {
                 tracing::error!(%key, %error, "a value is corrupted and was quarantined");
                 self.metrics.checksum_failures.inc();
-                Slot::Damaged(place)
+                Slot::Corrupted(place)
             }
         }
     }

@@ -12,8 +12,8 @@ use super::read;
 use super::submit::{unknown, weight};
 use super::watch::RocksEvents;
 use crate::{
-    At, Floors, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Store, StoreError,
-    Transaction,
+    At, CompactionRevisions, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Store,
+    StoreError, Transaction,
 };
 
 impl Store for RocksStore {
@@ -78,17 +78,19 @@ impl Store for RocksStore {
         read.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    async fn remove_damaged(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
+    async fn remove_corrupted(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
         self.parts.lifecycle.check_writable()?;
         let place = match self.parts.published.index().slot(key) {
-            Some(sealed @ Slot::Sealed(..)) if which == Removable::Damaged => return Err(sealed.unread(key)),
-            Some(Slot::Damaged(place) | Slot::Sealed(place, _)) => *place,
-            _ => return Err(StoreError::NotDamaged),
+            Some(sealed @ Slot::Sealed(..)) if which == Removable::Corrupted => {
+                return Err(sealed.unread(key));
+            }
+            Some(Slot::Corrupted(place) | Slot::Sealed(place, _)) => *place,
+            _ => return Err(StoreError::NotCorrupted),
         };
         let mut prepared = self
             .parts
             .prepare(Transaction::delete(key.clone(), place.modified))?;
-        prepared.may_remove_damaged = true;
+        prepared.may_remove_corrupted = true;
         let mut results = self.parts.commit(vec![prepared]).await;
         results.pop().unwrap_or_else(|| Err(unknown()))
     }
@@ -98,7 +100,7 @@ impl Store for RocksStore {
         let events = RocksEvents::new(Arc::clone(&self.parts), range.clone(), first);
         self.parts
             .retention
-            .floors()
+            .compaction_revisions()
             .check_watchable(first, self.parts.published.current())?;
         Ok(events)
     }
@@ -124,7 +126,7 @@ impl Store for RocksStore {
 
     async fn compact(&self, through: Revision) -> Result<(), StoreError> {
         self.parts.lifecycle.check_writable()?;
-        let wanted = Floors {
+        let wanted = CompactionRevisions {
             listable_from: through.next(),
             watchable_from: through.next(),
         };
@@ -135,8 +137,8 @@ impl Store for RocksStore {
         }
     }
 
-    fn floors(&self) -> Floors {
-        self.parts.retention.floors()
+    fn compaction_revisions(&self) -> CompactionRevisions {
+        self.parts.retention.compaction_revisions()
     }
 
     fn health(&self) -> Health {

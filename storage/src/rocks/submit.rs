@@ -11,7 +11,7 @@ use super::parts::Parts;
 use super::prepare::{Prepared, check_growth, prepare};
 use super::queue::{Refused, Weight};
 use crate::clock::Stopwatch;
-use crate::{Floors, Outcome, StoreError, Transaction};
+use crate::{CompactionRevisions, Outcome, StoreError, Transaction};
 
 /// Transactions larger than this are encoded off the async workers.
 const LARGE: Weight = Weight {
@@ -144,7 +144,7 @@ impl Parts {
     /// Queues a compaction. It passes a full queue if `regardless`: then history must be dropped most urgently.
     pub(crate) fn queue_compaction(
         &self,
-        wanted: Floors,
+        wanted: CompactionRevisions,
         regardless: bool,
     ) -> Result<oneshot::Receiver<Result<(), StoreError>>, Refused> {
         let (reply, result) = oneshot::channel();

@@ -10,11 +10,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::{Floors, Revision};
+use crate::{CompactionRevisions, Revision};
 
 /// Commit times closer than this share one sample.
 const SAMPLE_MS: u64 = 1000;
-/// A sample holds no more bytes than this, or one batch: floors rise from sample to sample.
+/// A sample holds no more bytes than this, or one batch: compaction revisions rise from sample to sample.
 const SAMPLE_BYTES: u64 = 16 << 20;
 
 /// The newest revision at a time, and the bytes of history written by then.
@@ -85,9 +85,15 @@ impl Timeline {
         self.samples.iter().rev().find(is_before).copied()
     }
 
-    /// The floors that history should have.
-    pub(crate) fn floors(&self, now_ms: u64, current: Revision, floors: Floors, keep: Keep) -> Floors {
-        let mut wanted = floors;
+    /// The compaction revisions that history should have.
+    pub(crate) fn compaction_revisions(
+        &self,
+        now_ms: u64,
+        current: Revision,
+        compaction_revisions: CompactionRevisions,
+        keep: Keep,
+    ) -> CompactionRevisions {
+        let mut wanted = compaction_revisions;
         if let Some(start) = self.start_of_window(now_ms, keep.window) {
             let newest = Revision(
                 current
@@ -95,14 +101,16 @@ impl Timeline {
                     .saturating_sub(keep.watchable_revisions)
                     .saturating_add(1),
             );
-            wanted.listable_from = floors.listable_from.max(start.revision);
-            wanted.watchable_from = floors.watchable_from.max(newest.min(wanted.listable_from));
+            wanted.listable_from = compaction_revisions.listable_from.max(start.revision);
+            wanted.watchable_from = compaction_revisions
+                .watchable_from
+                .max(newest.min(wanted.listable_from));
         }
         if let Some(fits) = self.first_to_fit(keep.history_bytes) {
             let limit = self.start_of_window(now_ms, keep.minimum_window);
-            let floor = limit.map_or(fits, |limit| fits.min(limit.revision));
-            wanted.listable_from = wanted.listable_from.max(floor);
-            wanted.watchable_from = wanted.watchable_from.max(floor);
+            let compaction_revision = limit.map_or(fits, |limit| fits.min(limit.revision));
+            wanted.listable_from = wanted.listable_from.max(compaction_revision);
+            wanted.watchable_from = wanted.watchable_from.max(compaction_revision);
         }
         wanted
     }
@@ -117,10 +125,10 @@ impl Timeline {
         self.samples.iter().find(fits).map(|sample| sample.revision)
     }
 
-    /// Forgets samples below the floor.
-    pub(crate) fn trim(&mut self, floors: Floors) {
+    /// Forgets samples below the compaction revision.
+    pub(crate) fn trim(&mut self, compaction_revisions: CompactionRevisions) {
         while let Some(sample) = self.samples.front()
-            && sample.revision < floors.watchable_from
+            && sample.revision < compaction_revisions.watchable_from
         {
             self.dropped = sample.bytes;
             self.samples.pop_front();
@@ -128,9 +136,9 @@ impl Timeline {
     }
 
     /// How far back exact lists reach, in seconds.
-    pub(crate) fn window_seconds(&self, now_ms: u64, floors: Floors) -> u64 {
+    pub(crate) fn window_seconds(&self, now_ms: u64, compaction_revisions: CompactionRevisions) -> u64 {
         let mut samples = self.samples.iter();
-        let oldest = samples.find(|sample| sample.revision >= floors.listable_from);
+        let oldest = samples.find(|sample| sample.revision >= compaction_revisions.listable_from);
         oldest.map_or(0, |sample| now_ms.saturating_sub(sample.at_ms) / 1000)
     }
 }
@@ -146,8 +154,8 @@ mod tests {
         history_bytes: 1_000_000,
     };
 
-    fn floors(listable: u64, watchable: u64) -> Floors {
-        Floors {
+    fn compaction_revisions(listable: u64, watchable: u64) -> CompactionRevisions {
+        CompactionRevisions {
             listable_from: Revision(listable),
             watchable_from: Revision(watchable),
         }
@@ -162,9 +170,15 @@ mod tests {
         timeline
     }
 
-    fn check(timeline: &Timeline, now: u64, current: u64, before: Floors, expected: Floors) {
+    fn check(
+        timeline: &Timeline,
+        now: u64,
+        current: u64,
+        before: CompactionRevisions,
+        expected: CompactionRevisions,
+    ) {
         assert_eq!(
-            timeline.floors(now * 1000, Revision(current), before, KEEP),
+            timeline.compaction_revisions(now * 1000, Revision(current), before, KEEP),
             expected
         );
     }
@@ -172,38 +186,92 @@ mod tests {
     #[test]
     fn lists_reach_back_for_the_window_and_watches_for_a_number_of_revisions() {
         let timeline = seconds(1000, 1);
-        check(&timeline, 1000, 1000, floors(1, 1), floors(699, 699));
-        check(&timeline, 1250, 1000, floors(1, 1), floors(949, 901));
+        check(
+            &timeline,
+            1000,
+            1000,
+            compaction_revisions(1, 1),
+            compaction_revisions(699, 699),
+        );
+        check(
+            &timeline,
+            1250,
+            1000,
+            compaction_revisions(1, 1),
+            compaction_revisions(949, 901),
+        );
     }
 
     #[test]
     fn a_quiet_night_keeps_the_newest_state_listable_and_watches_resumable() {
         let timeline = seconds(50, 1);
-        check(&timeline, 90_000, 50, floors(1, 1), floors(50, 1));
+        check(
+            &timeline,
+            90_000,
+            50,
+            compaction_revisions(1, 1),
+            compaction_revisions(50, 1),
+        );
     }
 
     #[test]
     fn a_young_store_keeps_everything() {
-        check(&seconds(200, 1), 200, 200, floors(1, 1), floors(1, 1));
+        check(
+            &seconds(200, 1),
+            200,
+            200,
+            compaction_revisions(1, 1),
+            compaction_revisions(1, 1),
+        );
     }
 
     #[test]
-    fn floors_never_fall() {
-        check(&seconds(1000, 1), 1000, 1000, floors(800, 800), floors(800, 800));
+    fn compaction_revisions_never_fall() {
+        check(
+            &seconds(1000, 1),
+            1000,
+            1000,
+            compaction_revisions(800, 800),
+            compaction_revisions(800, 800),
+        );
     }
 
     #[test]
     fn too_many_bytes_shorten_the_window_but_not_below_the_minimum() {
         // 10,000 B a second: 100 s fit.
-        check(&seconds(250, 10_000), 250, 250, floors(1, 1), floors(150, 150));
+        check(
+            &seconds(250, 10_000),
+            250,
+            250,
+            compaction_revisions(1, 1),
+            compaction_revisions(150, 150),
+        );
         // 50,000 B a second: 20 s would fit, 75 s are kept.
-        check(&seconds(250, 50_000), 250, 250, floors(1, 1), floors(174, 174));
+        check(
+            &seconds(250, 50_000),
+            250,
+            250,
+            compaction_revisions(1, 1),
+            compaction_revisions(174, 174),
+        );
     }
 
     #[test]
     fn size_alone_decides_where_nothing_is_as_old_as_the_minimum_window() {
-        check(&seconds(10, 200_000), 10, 10, floors(1, 1), floors(5, 5));
-        check(&seconds(5, 200_000), 5, 5, floors(1, 1), floors(1, 1));
+        check(
+            &seconds(10, 200_000),
+            10,
+            10,
+            compaction_revisions(1, 1),
+            compaction_revisions(5, 5),
+        );
+        check(
+            &seconds(5, 200_000),
+            5,
+            5,
+            compaction_revisions(1, 1),
+            compaction_revisions(1, 1),
+        );
     }
 
     #[test]
@@ -216,8 +284,8 @@ mod tests {
             history_bytes: SAMPLE_BYTES,
             ..KEEP
         };
-        let wanted = timeline.floors(2000, Revision(9), floors(1, 1), keep);
-        assert_eq!(wanted, floors(7, 7));
+        let wanted = timeline.compaction_revisions(2000, Revision(9), compaction_revisions(1, 1), keep);
+        assert_eq!(wanted, compaction_revisions(7, 7));
     }
 
     #[test]
@@ -228,21 +296,48 @@ mod tests {
         }
         timeline.begin(1_000_000);
         timeline.note(1_001_000, Revision(10), 1);
-        check(&timeline, 1300, 10, floors(1, 1), floors(1, 1));
-        check(&timeline, 1301, 10, floors(1, 1), floors(9, 1));
+        check(
+            &timeline,
+            1300,
+            10,
+            compaction_revisions(1, 1),
+            compaction_revisions(1, 1),
+        );
+        check(
+            &timeline,
+            1301,
+            10,
+            compaction_revisions(1, 1),
+            compaction_revisions(9, 1),
+        );
     }
 
     #[test]
     fn trimming_counts_what_was_dropped() {
         let mut timeline = seconds(250, 10_000);
-        timeline.trim(floors(150, 150));
-        check(&timeline, 250, 250, floors(150, 150), floors(150, 150));
-        assert_eq!(timeline.window_seconds(250_000, floors(150, 150)), 100);
+        timeline.trim(compaction_revisions(150, 150));
+        check(
+            &timeline,
+            250,
+            250,
+            compaction_revisions(150, 150),
+            compaction_revisions(150, 150),
+        );
+        assert_eq!(
+            timeline.window_seconds(250_000, compaction_revisions(150, 150)),
+            100
+        );
     }
 
     #[test]
-    fn a_clock_that_goes_back_raises_no_floor() {
+    fn a_clock_that_goes_back_raises_no_compaction_revision() {
         let timeline = seconds(1000, 1);
-        check(&timeline, 10, 1000, floors(1, 1), floors(1, 1));
+        check(
+            &timeline,
+            10,
+            1000,
+            compaction_revisions(1, 1),
+            compaction_revisions(1, 1),
+        );
     }
 }

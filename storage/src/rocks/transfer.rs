@@ -1,7 +1,8 @@
 //! Moving objects into a new store: restore, export and import, recovery.
 //!
 //! Every object is written in key order at a new revision, above every revision the old store can have assigned, and both
-//! floors are at the last of them. A client that resumes must list again, and sees only revisions above those it knew.
+//! compaction revisions are at the last of them. A client that resumes must list again, and sees only revisions above those it
+//! knew.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,7 @@ pub struct ImportReport {
     pub revision: u64,
     /// How many objects were written.
     pub objects: u64,
-    /// Keys whose value is damaged in the source: they are not in the new store.
+    /// Keys whose value is corrupted in the source: they are not in the new store.
     pub skipped: Vec<String>,
     /// Consequences that cannot be avoided, for people.
     pub notes: Vec<&'static str>,
@@ -103,7 +104,7 @@ impl Importer {
         let body = self
             .records
             .state_body(key, value)
-            .map_err(|error| MaintenanceError::Damaged {
+            .map_err(|error| MaintenanceError::Corrupted {
                 path: self.folder.clone(),
                 what: format!("{key} cannot be written: {error}"),
             })?;
@@ -197,12 +198,12 @@ impl Importer {
 /// Changes an object on its way into a restored store. It sees plaintext; an error fails the restore.
 pub type Edit<'a> = &'a dyn Fn(&Key, Value) -> Result<Value, Box<dyn std::error::Error>>;
 
-/// Creates a store from a backup, full or incremental, in the empty or missing folder of `options`. Values that are damaged
+/// Creates a store from a backup, full or incremental, in the empty or missing folder of `options`. Values that are corrupted
 /// in the backup are left out and named in the report. Of a folder of incremental backups the newest is restored, of
 /// a manifest its own. Every object passes through `edit` before the new store can be opened.
 ///
 /// # Errors
-/// A damaged backup, a folder that is not empty, the disk, or an error of `edit`.
+/// A corrupted backup, a folder that is not empty, the disk, or an error of `edit`.
 pub fn restore(
     backup: &Path,
     options: &Options,
@@ -286,18 +287,18 @@ fn fill(
     let mut rows = view.state("", "")?;
     while let Some((key, record)) = rows.next()? {
         let text = String::from_utf8_lossy(key).into_owned();
-        let damaged = |what: String| MaintenanceError::Damaged {
+        let corrupted = |what: String| MaintenanceError::Corrupted {
             path: path.to_owned(),
             what: format!("the record of {text}: {what}"),
         };
-        let key = Key::parse(&text).map_err(|error| damaged(error.to_string()))?;
-        let stored = StoredState::decode(&key, record).map_err(|error| damaged(error.to_string()))?;
+        let key = Key::parse(&text).map_err(|error| corrupted(error.to_string()))?;
+        let stored = StoredState::decode(&key, record).map_err(|error| corrupted(error.to_string()))?;
         match records.value(&key, stored) {
             Ok(value) => {
-                let value = edit(&key, value).map_err(|error| damaged(error.to_string()))?;
+                let value = edit(&key, value).map_err(|error| corrupted(error.to_string()))?;
                 importer.put(&key, &value)?;
             }
-            Err(error) if error.is_damage() => {
+            Err(error) if error.is_corruption() => {
                 tracing::error!(%key, %error, "a value is corrupted in the backup and is left out");
                 skipped.push(text);
             }
@@ -339,7 +340,7 @@ impl RocksStore {
     /// Writes the newest state into one file. Blocks; writes go on. The values are those that the store has in memory anyway.
     ///
     /// # Errors
-    /// The disk, or a damaged value.
+    /// The disk, or a corrupted value.
     pub fn export(&self, path: &Path, progress: &dyn Fn(Progress)) -> Result<ExportReport, MaintenanceError> {
         let engine = self.parts.lifecycle.engine()?;
         let page = Page::default();
@@ -365,7 +366,7 @@ impl RocksStore {
 /// Creates a store from an export, in the empty or missing folder of `options`.
 ///
 /// # Errors
-/// A damaged export, a folder that is not empty, the disk, a value that is read back with another content than it was written
+/// A corrupted export, a folder that is not empty, the disk, a value that is read back with another content than it was written
 /// with. A failed import leaves a folder that does not open as a store.
 pub fn import(
     path: &Path,

@@ -31,13 +31,15 @@ pub struct VerifyReport {
     /// The end of the log is torn; a start drops it: it was never acknowledged, or in relaxed mode not synced yet.
     pub had_torn_tail: bool,
     /// Keys whose value fails its checksum.
-    pub damaged: Vec<String>,
+    #[serde(rename = "damaged")]
+    pub corrupted: Vec<String>,
     /// Values and history records that are sealed and did not open, for lack of their key: of them only the checksum of what
     /// is stored was compared, and it was right.
     pub unopened: u64,
     /// Revisions whose history record has a value that fails its checksum: watches and past lists across them must start
     /// over.
-    pub damaged_history: Vec<u64>,
+    #[serde(rename = "damagedHistory")]
+    pub corrupted_history: Vec<u64>,
 }
 
 /// Reads a whole store without changing a byte. It must not be open.
@@ -69,7 +71,7 @@ pub(crate) fn verify_locked(
     };
     let path = mark_path(folder);
     let mark = MarkFile::read(&path).map_err(|error| no_mark(&path, error))?;
-    let mark = mark.ok_or_else(|| OpenError::damaged("the commit mark is unreadable"))?;
+    let mark = mark.ok_or_else(|| OpenError::corrupted("the commit mark is unreadable"))?;
     check_identity("the commit mark", mark.store, format.store)?;
     progress(Progress {
         step: "read",
@@ -83,14 +85,17 @@ pub(crate) fn verify_locked(
     check_identity("the engine", position.store, format.store)?;
     let records = Records::new(Arc::clone(&options.seal));
     let loaded = load(&view, &records, &position)?;
-    let mut damaged_history = Vec::new();
+    let mut corrupted_history = Vec::new();
     let mut unopened = loaded.index.sealed().count() as u64;
-    let first = position.origin.next().max(position.floors.watchable_from);
+    let first = position
+        .origin
+        .next()
+        .max(position.compaction_revisions.watchable_from);
     let values = walk(&view, first, position.revision, |stored, _| {
         let revision = stored.committed.revision;
         match records.event(stored) {
             Ok(_) => {}
-            Err(error) if error.is_damage() => damaged_history.push(revision.0),
+            Err(error) if error.is_corruption() => corrupted_history.push(revision.0),
             Err(_) => unopened += 1,
         }
         Ok(true)
@@ -108,8 +113,8 @@ pub(crate) fn verify_locked(
         objects,
         history_records: loaded.history_records,
         had_torn_tail: recovered.had_torn_tail,
-        damaged: loaded.index.damaged().map(ToString::to_string).collect(),
+        corrupted: loaded.index.corrupted().map(ToString::to_string).collect(),
         unopened,
-        damaged_history,
+        corrupted_history,
     })
 }

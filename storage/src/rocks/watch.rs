@@ -103,11 +103,11 @@ impl RocksEvents {
         Some(Signal::Progress(self.delivered))
     }
 
-    fn end(&mut self, floor: Revision) -> Signal {
+    fn end(&mut self, compaction_revision: Revision) -> Signal {
         self.has_ended = true;
         self.taken.clear();
         self.reading = None;
-        Signal::Compacted(floor)
+        Signal::Compacted(compaction_revision)
     }
 
     /// Reads the next events from disk. Returns a signal if the watch ends here. Cancel safe.
@@ -119,16 +119,16 @@ impl RocksEvents {
         let read = (&mut reading.task).await;
         let (seen, through) = (reading.seen, reading.through);
         self.reading = None;
-        let floor = self.parts.retention.floors().watchable_from;
-        if seen.next() < floor {
-            return Some(self.end(floor));
+        let compaction_revision = self.parts.retention.compaction_revisions().watchable_from;
+        if seen.next() < compaction_revision {
+            return Some(self.end(compaction_revision));
         }
         match read {
             Ok(Some(Ok(events))) => {
                 self.taken.extend(events);
                 None
             }
-            Ok(Some(Err(HistoryError::Damaged { revision, reason }))) => {
+            Ok(Some(Err(HistoryError::Corrupted { revision, reason }))) => {
                 self.parts.metrics.checksum_failures.inc();
                 tracing::error!(%revision, reason, "history is corrupted: the watch ends and its client must list again");
                 Some(self.end(through.next()))
@@ -155,9 +155,9 @@ impl Events for RocksEvents {
                 return Some(signal);
             }
             self.pulse.borrow_and_update();
-            let floor = self.parts.retention.floors().watchable_from;
-            if self.looked.next() < floor && !self.parts.lifecycle.is_closed() {
-                return Some(self.end(floor));
+            let compaction_revision = self.parts.retention.compaction_revisions().watchable_from;
+            if self.looked.next() < compaction_revision && !self.parts.lifecycle.is_closed() {
+                return Some(self.end(compaction_revision));
             }
             match self.parts.published.following(self.looked) {
                 Following::Closed => self.has_ended = true,

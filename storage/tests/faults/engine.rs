@@ -32,7 +32,7 @@ fn refusal(point: &str, folder: &Path) -> OpenError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_at_the_start_names_the_ballast_and_is_not_damage() {
+async fn a_full_disk_at_the_start_names_the_ballast_and_is_not_corruption() {
     let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     let check = |refused: OpenError| {
@@ -139,7 +139,7 @@ async fn an_incremental_backup_that_fails_verification_is_not_listed_and_displac
     };
     fail::cfg_callback("copy-before-manifest", truncate_a_new_table).unwrap();
     let refused = store.backup_incrementally(&folder, 1).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
     assert_eq!(list_backups(&folder).unwrap().len(), 1);
 
     // The next attempt copies the truncated table again.

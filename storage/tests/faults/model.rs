@@ -213,7 +213,7 @@ async fn run_step<S: Store>(store: &S, step: &Step, model: &MemoryStore, unique:
         Step::Watch(number, back) => watched(store, &range(*number), ago(*back).next()).await,
         Step::Compact(back) => {
             let result = text_of(store.compact(ago(*back)).await);
-            format!("{result} {:?}", store.floors())
+            format!("{result} {:?}", store.compaction_revisions())
         }
         Step::Reopen => String::new(),
     }
@@ -268,15 +268,15 @@ async fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
     check_everything(&store, &model).await
 }
 
-/// The newest state and the floors are those of the model.
+/// The newest state and the compaction revisions are those of the model.
 async fn check_everything<S: Store>(store: &S, model: &MemoryStore) -> Result<(), TestCaseError> {
     let everything = (
         text_of(store.scan(&KeyRange::all(), At::Latest, Page::default()).await),
-        store.floors(),
+        store.compaction_revisions(),
     );
     let expected = (
         text_of(model.scan(&KeyRange::all(), At::Latest, Page::default()).await),
-        model.floors(),
+        model.compaction_revisions(),
     );
     prop_assert_eq!(everything, expected);
     Ok(())
@@ -294,11 +294,11 @@ async fn run_on_etcd(steps: Vec<Step>) -> Result<(), TestCaseError> {
                 etcd.restart().await;
             }
             store = etcd.store().await;
-            if model.floors().listable_from == Revision::INITIAL.next() {
+            if model.compaction_revisions().listable_from == Revision::INITIAL.next() {
                 // etcd does not tell whether just the first revision is compacted: nothing was written at it.
                 store.compact(Revision::INITIAL).await.unwrap();
             }
-            prop_assert_eq!(store.floors(), model.floors());
+            prop_assert_eq!(store.compaction_revisions(), model.compaction_revisions());
             continue;
         }
         let unique = position as u64;

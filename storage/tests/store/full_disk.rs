@@ -1,4 +1,4 @@
-//! A full disk: the next start is read-only or names what to free, and never reports damage.
+//! A full disk: the next start is read-only or names what to free, and never reports corruption.
 //!
 //! `/dev/full` stands for a file that cannot grow: every write to it fails with `ENOSPC`. Where a process may mount, the
 //! same is tested on a real file system of 160 MiB.
@@ -147,7 +147,7 @@ async fn a_lock_file_that_cannot_be_written_does_not_stop_a_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_that_say_nothing_about_the_data_are_not_damage() {
+async fn errors_that_say_nothing_about_the_data_are_not_corruption() {
     let root = TempDir::new().unwrap();
     filled(root.path()).await;
     // The engine's own lock cannot be taken.

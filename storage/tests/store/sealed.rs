@@ -188,7 +188,7 @@ async fn without_the_key_a_store_is_verified_and_backed_up_but_not_exported_or_m
         (&other, "no matching prefix found"),
     ] {
         let report = rocks::verify(&options(&folder, seal), &|_| {}).unwrap();
-        assert_eq!((report.objects, report.damaged.len()), (2, 0));
+        assert_eq!((report.objects, report.corrupted.len()), (2, 0));
         // Two values, five changes.
         assert_eq!(report.unopened, 7);
         let store = open(&folder, seal);
@@ -227,7 +227,7 @@ async fn without_the_key_a_store_is_verified_and_backed_up_but_not_exported_or_m
         }
     }
     let report = rocks::verify(&options(&folder, &right), &|_| {}).unwrap();
-    assert_eq!((report.unopened, report.damaged_history.len()), (0, 0));
+    assert_eq!((report.unopened, report.corrupted_history.len()), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -301,7 +301,7 @@ impl Seal for NoIntegrity {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_key_without_integrity_is_no_damage_and_the_right_one_helps_at_once() {
+async fn a_wrong_key_without_integrity_is_no_corruption_and_the_right_one_helps_at_once() {
     let root = TempDir::new().unwrap();
     let seal = Arc::new(NoIntegrity(AtomicU64::new(1)));
     let options = |folder: &Path| Options {
@@ -319,7 +319,7 @@ async fn a_wrong_key_without_integrity_is_no_damage_and_the_right_one_helps_at_o
 
     seal.0.store(2, Ordering::Relaxed);
     let report = rocks::verify(&options(&folder), &|_| {}).unwrap();
-    assert_eq!((report.damaged.len(), report.damaged_history.len()), (0, 0));
+    assert_eq!((report.corrupted.len(), report.corrupted_history.len()), (0, 0));
     assert_eq!(report.unopened, 4);
     let recovered = rocks::recover(&options(&folder), true, &|_| {}).unwrap();
     assert_eq!(recovered.fault, None);
@@ -337,12 +337,12 @@ async fn a_wrong_key_without_integrity_is_no_damage_and_the_right_one_helps_at_o
         "{refused}"
     );
     let (store, opened) = RocksStore::open(options(&folder)).unwrap();
-    assert_eq!(opened.damaged, [""; 0]);
-    assert!(store.check_values().unwrap().damaged.is_empty());
+    assert_eq!(opened.corrupted, [""; 0]);
+    assert!(store.check_values().unwrap().corrupted.is_empty());
     for name in ["one", "two"] {
         let refused = store.get(&key(name)).await.unwrap_err();
         assert!(matches!(refused, StoreError::Sealed { .. }), "{refused}");
-        let refused = store.remove_damaged(&key(name), Removable::Damaged).await;
+        let refused = store.remove_corrupted(&key(name), Removable::Corrupted).await;
         assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
     }
     store.run_housekeeping();
@@ -356,7 +356,7 @@ async fn a_wrong_key_without_integrity_is_no_damage_and_the_right_one_helps_at_o
     drop(store);
     let store = RocksStore::open(options(&folder)).unwrap().0;
     let removed = store
-        .remove_damaged(&key("one"), Removable::DamagedOrSealed)
+        .remove_corrupted(&key("one"), Removable::CorruptedOrSealed)
         .await;
     assert!(matches!(removed, Ok(Outcome::Committed { .. })), "{removed:?}");
     store.close(GRACE).await.unwrap();

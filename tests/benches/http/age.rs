@@ -104,7 +104,7 @@ async fn write(folder: &Path, writes: u64, pause_ms: u64) -> Result<()> {
     // Both stores end with the same history.
     pass(10 * MINUTE_MS);
     ensure!(
-        store.floors().watchable_from.0 > writes,
+        store.compaction_revisions().watchable_from.0 > writes,
         "history was not compacted"
     );
     Ok(())

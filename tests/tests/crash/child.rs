@@ -153,8 +153,8 @@ async fn write(plan: &ChildPlan) {
     let mut tasks = load(&store, &Arc::new(AtomicU64::new(plan.seed << 32)), plan.seed).await;
     let mut random = fastrand::Rng::with_seed(plan.seed);
     while store.health() == Health::Ready {
-        let floor = store.floors().watchable_from.0;
-        let through = random.u64(floor.min(plan.compact_through)..=plan.compact_through);
+        let compaction_revision = store.compaction_revisions().watchable_from.0;
+        let through = random.u64(compaction_revision.min(plan.compact_through)..=plan.compact_through);
         if let Err(refused) = store.compact(Revision(through)).await {
             assert!(matches!(store.health(), Health::Failed(_)), "{refused}");
         }

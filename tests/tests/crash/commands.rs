@@ -124,7 +124,7 @@ impl Source {
             assert!(journal.reached.is_some(), "{injection:?}: it was not reached");
             let is_whole = match self.check_opened(&folder).await {
                 Ok(()) => true,
-                Err(OpenError::Damaged { .. }) => false,
+                Err(OpenError::Corrupted { .. }) => false,
                 Err(other) => panic!("{injection:?}: {other}"),
             };
             // It never writes into an existing folder.
@@ -178,12 +178,12 @@ async fn a_recovery_killed_again_and_again_ends_with_every_object() {
     let _shared = FAILPOINTS.read().await;
     let mut source = Source::new(SMALL).await;
     let mut random = fastrand::Rng::with_seed(8);
-    let damaged = source.root.path().join("damaged");
-    std::fs::rename(&source.store, &damaged).unwrap();
-    std::fs::write(damaged.join("mark"), b"").unwrap();
+    let corrupted = source.root.path().join("damaged");
+    std::fs::rename(&source.store, &corrupted).unwrap();
+    std::fs::write(corrupted.join("mark"), b"").unwrap();
     for (point, passes) in RECOVER_POINTS {
         source.store = source.root.path().join("copy");
-        crate::power::copy_folder(&damaged, &source.store);
+        crate::power::copy_folder(&corrupted, &source.store);
         let mut injections = vec![Injection::kill(point, passes)];
         for _ in 0..random.usize(..3) {
             let (point, passes) = RECOVER_POINTS[random.usize(..RECOVER_POINTS.len())];
@@ -205,7 +205,7 @@ async fn a_recovery_killed_again_and_again_ends_with_every_object() {
                 "{injection:?}: it was not reached"
             );
             match source.check_opened(&source.store).await {
-                Ok(()) | Err(OpenError::Damaged { .. }) => {}
+                Ok(()) | Err(OpenError::Corrupted { .. }) => {}
                 Err(other) => panic!("{injection:?}: {other}"),
             }
         }
@@ -268,7 +268,7 @@ async fn a_recovery_after_a_power_loss_can_be_repeated() {
         let (after, _) = disk.cut(Unsynced::Lost, &mut random);
         let folder = after.store();
         match source.check_opened(&folder).await {
-            Ok(()) | Err(OpenError::Damaged { .. }) => {}
+            Ok(()) | Err(OpenError::Corrupted { .. }) => {}
             Err(other) => panic!("{point}: {other}"),
         }
         let report = recover(&options(&folder, false), true, &|_| {}).unwrap();

@@ -349,7 +349,7 @@ async fn an_interrupted_restore_is_not_a_store() {
     let Err(refused) = RocksStore::open(target.clone()) else {
         panic!("an incomplete restore opened as a store");
     };
-    assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
     std::fs::remove_dir_all(&target.path).unwrap();
     restore(&backup.path, &target, &|_, value| Ok(value), &quiet).unwrap();
     assert_eq!(

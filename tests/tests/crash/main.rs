@@ -1,9 +1,9 @@
-//! Kills, power cuts and damage: afterwards the store has everything that it acknowledged, or does not open.
+//! Kills, power cuts and corruption: afterwards the store has everything that it acknowledged, or does not open.
 //!
 //! - [`rounds`]: a child writes and is killed, at random or at a failpoint; the parent keeps its acknowledgements.
 //! - [`power`]: unsynced bytes of the log are cut off, zeroed or scrambled.
 //! - [`durable`]: only synced bytes and names of every file and folder remain.
-//! - [`damage`]: every kind of file with every kind of damage.
+//! - [`corruption`]: every kind of file with every kind of corruption.
 //! - [`commands`]: restore, import and recovery, killed and repeated.
 //! - [`full`]: files that cannot grow.
 //! - [`regressions`]: data loss bugs of other stores.
@@ -19,7 +19,7 @@
 mod backups;
 mod child;
 mod commands;
-mod damage;
+mod corruption;
 mod durable;
 mod faults;
 mod full;

@@ -25,7 +25,7 @@ pub(crate) enum Job {
     Restore(PathBuf),
     /// Imports this export.
     Import(PathBuf),
-    /// Recovers a damaged store, accepting loss.
+    /// Recovers a corrupted store, accepting loss.
     Recover,
 }
 

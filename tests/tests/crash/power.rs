@@ -1,7 +1,7 @@
-//! Power loss with a damaged log: unsynced bytes may remain, be lost in part, zeroed or scrambled.
+//! Power loss with a corrupted log: unsynced bytes may remain, be lost in part, zeroed or scrambled.
 //!
 //! The child writes down the length of the log after each sync and is killed before it writes down the last one, so the
-//! parent knows which bytes no sync covers. It damages only those, and may put back an older mark, which is synced only
+//! parent knows which bytes no sync covers. It corrupts only those, and may put back an older mark, which is synced only
 //! once a second. See `development/decisions/0011-power-loss-by-an-image-of-syncs.md` for what this leaves out.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::truth::{State, Truth, changes_from, open, state_at};
 
 const LONGEST: Duration = Duration::from_secs(3);
 
-/// The damage of unsynced bytes.
+/// The corruption of unsynced bytes.
 #[derive(Debug, Clone, Copy)]
 enum Unsynced {
     Lost,
@@ -48,7 +48,7 @@ fn synced_length(folder: &Path) -> usize {
     noted.map_or(0, |(_, length)| length.parse().unwrap())
 }
 
-fn damage_unsynced(unsynced: Unsynced, folder: &Path, random: &mut fastrand::Rng) -> usize {
+fn corrupt_unsynced(unsynced: Unsynced, folder: &Path, random: &mut fastrand::Rng) -> usize {
     let synced = synced_length(folder);
     let Some((path, _)) = newest_log(folder) else {
         return 0;
@@ -95,7 +95,7 @@ async fn a_power_loss_keeps_every_acknowledged_write() {
             ..ChildPlan::to_write(&folder, 2_000_000 + round)
         };
         let journal = run_child(&plan, LONGEST);
-        loose += damage_unsynced(
+        loose += corrupt_unsynced(
             OUTCOMES[usize::try_from(round).unwrap() % OUTCOMES.len()],
             &folder,
             &mut random,
@@ -152,7 +152,7 @@ async fn a_power_loss_in_relaxed_mode_leaves_a_prefix_and_revisions_do_not_repea
         }
         drop(store);
 
-        loose += damage_unsynced(unsynced, &folder, &mut random);
+        loose += corrupt_unsynced(unsynced, &folder, &mut random);
         let next_boot = Options {
             boot_id: Uuid::from_u128(1),
             ..options(&folder, true)

@@ -31,7 +31,7 @@ const WRITE_POINTS: [&str; 9] = [
     "mark-sync",
     "commit-before-publish",
     "commit-before-reply",
-    "compact-after-floors",
+    "compact-after-raising",
     "compact-between-families",
 ];
 const BACKUP_POINTS: [&str; 7] = [
@@ -136,7 +136,7 @@ fn kill(points: &[&str], most: impl Fn(&str) -> i64, random: &mut fastrand::Rng)
 /// The job and the injected fault of a round.
 fn choose(round: u64, is_relaxed: bool, random: &mut fastrand::Rng) -> (Job, Injection) {
     let often = |point: &str| match point {
-        "compact-after-floors" | "compact-between-families" | "mark-sync" => 3,
+        "compact-after-raising" | "compact-between-families" | "mark-sync" => 3,
         _ => 80,
     };
     match round % 5 {

@@ -80,7 +80,7 @@ impl Truth {
 
     /// Compares a reopened store with the expected state and the child's lines, and takes over what was written since.
     pub(crate) async fn check(&mut self, store: &RocksStore, opened: &Opened, journal: &Journal) {
-        assert!(opened.damaged.is_empty(), "{opened:?}");
+        assert!(opened.corrupted.is_empty(), "{opened:?}");
         let current = store.current_revision().await.unwrap();
         assert!(
             current.0 >= journal.newest_seen,
@@ -104,7 +104,7 @@ impl Truth {
             "revision {newest_ack} was acknowledged"
         );
         assert_eq!(self.state, state_at(store, At::Latest).await);
-        if store.floors().listable_from <= before.revision {
+        if store.compaction_revisions().listable_from <= before.revision {
             assert_eq!(before.state, state_at(store, At::Exactly(before.revision)).await);
         }
     }

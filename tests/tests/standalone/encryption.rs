@@ -245,7 +245,7 @@ async fn sealed_stores_are_rewritten_verified_exported_and_imported() -> Result<
     let report = storage(&["verify"], &data, None).await?;
     ensure!(report["unopened"].as_u64() >= Some(3), "{report}");
     ensure!(report["damaged"] == serde_json::json!([]), "{report}");
-    // What is sealed is not removed as damaged, with no key and with another one.
+    // What is sealed is not removed as corrupted, with no key and with another one.
     let sealed = "coordination.k8s.io/evictioninterceptors//sealed-0.example.com";
     let wrong = Configuration::new(&[OLD])?;
     for configuration in [None, Some(wrong.path())] {

@@ -20,7 +20,7 @@ async fn corrupt_store() -> MemoryStore {
     for (serial, (namespace, name)) in (1..).zip([("a", "1"), ("a", "2"), ("b", "1")]) {
         write(&store, &key(namespace, name), Some(thing("a", serial))).await;
     }
-    store.damage(&key("a", "2"));
+    store.corruption(&key("a", "2"));
     store
 }
 
@@ -70,7 +70,7 @@ async fn check_corruption_is_isolated(cache: &WatchCache<MemoryStore>) {
 
 /// One corrupt value must not make the whole resource unreadable.
 #[tokio::test(start_paused = true)]
-async fn a_damaged_value_fails_only_reads_that_cover_it() {
+async fn a_corrupted_value_fails_only_reads_that_cover_it() {
     let fixture = Fixture::over(corrupt_store().await, CacheLimits::default()).await;
     check_corruption_is_isolated(&fixture.cache).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -78,14 +78,14 @@ async fn a_damaged_value_fails_only_reads_that_cover_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_found_later_fails_only_reads_that_cover_it() {
+async fn corruption_found_later_fails_only_reads_that_cover_it() {
     for by_a_write in [true, false] {
         let fixture = Fixture::new().await;
         for (serial, (namespace, name)) in (1..).zip([("a", "1"), ("a", "2"), ("b", "1")]) {
             fixture.put(&key(namespace, name), &thing("a", serial)).await;
         }
         let mut watcher = fixture.watch(everything(), WatchStart::Now).await;
-        fixture.store.damage(&key("a", "2"));
+        fixture.store.corruption(&key("a", "2"));
         assert!(
             fixture
                 .cache
@@ -115,7 +115,7 @@ async fn damage_found_later_fails_only_reads_that_cover_it() {
         // The cache still has the object, so watches can be sent its deletion.
         fixture
             .store
-            .remove_damaged(&key("a", "2"), Removable::Damaged)
+            .remove_corrupted(&key("a", "2"), Removable::Corrupted)
             .await
             .unwrap();
         assert_eq!(
@@ -142,7 +142,7 @@ async fn removal_of_an_object_the_cache_never_read_expires_watches() {
         let mut live = fixture.watch(everything(), WatchStart::Now).await;
         fixture
             .store
-            .remove_damaged(&key("a", "2"), Removable::Damaged)
+            .remove_corrupted(&key("a", "2"), Removable::Corrupted)
             .await
             .unwrap();
         assert_eq!(
@@ -180,7 +180,7 @@ async fn removal_of_an_object_the_cache_never_read_causes_no_reload() {
     fixture.put(&key("a", "1"), &thing("a", 8)).await;
     fixture
         .store
-        .remove_damaged(&key("a", "2"), Removable::Damaged)
+        .remove_corrupted(&key("a", "2"), Removable::Corrupted)
         .await
         .unwrap();
     fixture.put(&key("b", "1"), &thing("a", 9)).await;
@@ -238,7 +238,7 @@ impl Seal for CorruptingSeal {
 
 /// The value is corrupted on its way to the disk, so the cache's copy is intact.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_that_is_damaged_on_disk_is_served_from_memory_until_it_is_written_again() {
+async fn a_value_that_is_corrupted_on_disk_is_served_from_memory_until_it_is_written_again() {
     let folder = tempfile::TempDir::new().unwrap();
     let seal = Arc::new(CorruptingSeal::default());
     let options = Options {
@@ -254,7 +254,7 @@ async fn a_value_that_is_damaged_on_disk_is_served_from_memory_until_it_is_writt
     seal.corrupts_next.store(false, Ordering::Relaxed);
     let check = || {
         let store = store.clone();
-        tokio::task::spawn_blocking(move || store.check_values().unwrap().damaged)
+        tokio::task::spawn_blocking(move || store.check_values().unwrap().corrupted)
     };
     assert_eq!(check().await.unwrap(), [key("a", "2").to_string()]);
     for freshness in [Freshness::MostRecent, Freshness::Any] {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use drydock_storage::memory::{MemoryEvents, MemoryStore};
 use drydock_storage::{
-    At, Events, Floors, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan, Signal,
-    Store, StoreError, Transaction, Unread,
+    At, CompactionRevisions, Events, Found, Health, Key, KeyRange, Outcome, Page, Removable, Revision, Scan,
+    Signal, Store, StoreError, Transaction, Unread,
 };
 
 /// The faults of a [`FaultyStore`].
@@ -75,15 +75,15 @@ impl Store for FaultyStore {
         self.faults.scans.fetch_add(1, Ordering::Relaxed);
         let mut scan = self.inner.scan(range, at, page).await?;
         if self.faults.hangs_on_unreadable.load(Ordering::Relaxed) {
-            for (_, unread) in &mut scan.damaged {
+            for (_, unread) in &mut scan.corrupted {
                 *unread = Unread::Sealed("no key".into());
             }
         }
         Ok(scan)
     }
 
-    async fn remove_damaged(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
-        self.inner.remove_damaged(key, which).await
+    async fn remove_corrupted(&self, key: &Key, which: Removable) -> Result<Outcome, StoreError> {
+        self.inner.remove_corrupted(key, which).await
     }
 
     async fn watch(&self, range: &KeyRange, first: Revision) -> Result<FaultyEvents, StoreError> {
@@ -112,8 +112,8 @@ impl Store for FaultyStore {
         self.inner.compact(through).await
     }
 
-    fn floors(&self) -> Floors {
-        self.inner.floors()
+    fn compaction_revisions(&self) -> CompactionRevisions {
+        self.inner.compaction_revisions()
     }
 
     fn health(&self) -> Health {

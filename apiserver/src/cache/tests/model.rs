@@ -344,7 +344,7 @@ impl Run {
         let revision = Revision(self.revision.0.saturating_sub(back).max(1));
         let mut state = self.log.state_at(revision);
         state.retain(|key, (_, thing)| wanted.has(key, thing));
-        let oldest = self.fixture.store.floors().listable_from;
+        let oldest = self.fixture.store.compaction_revisions().listable_from;
         let mut snapshot = match self.fixture.cache.reads.exactly(revision).await {
             Ok(snapshot) => {
                 assert!(revision >= oldest, "an expired state was listed");

@@ -36,7 +36,7 @@ async fn check_only_corrupt_object_fails<S: Store>(served: &Served<S>) {
     let body = REQUESTS.object(1).to_string();
     let json = [("content-type", "application/json")];
     let named = format!("the stored data of {} is corrupted", key(1));
-    let damaged = (500, "StorageReadError", named.as_str());
+    let corrupted = (500, "StorageReadError", named.as_str());
     for line in [
         format!("GET {item}"),
         format!("GET {item}?resourceVersion=0"),
@@ -50,13 +50,13 @@ async fn check_only_corrupt_object_fails<S: Store>(served: &Served<S>) {
         format!("DELETE {item}"),
         format!("DELETE {collection}"),
     ] {
-        served.refused(&line, &[], "", damaged).await;
+        served.refused(&line, &[], "", corrupted).await;
     }
     served
-        .refused(&format!("PATCH {item}"), &patch, &change, damaged)
+        .refused(&format!("PATCH {item}"), &patch, &change, corrupted)
         .await;
     served
-        .refused(&format!("POST {collection}"), &json, &body, damaged)
+        .refused(&format!("POST {collection}"), &json, &body, corrupted)
         .await;
 
     assert_eq!(
@@ -173,7 +173,7 @@ async fn an_object_that_cannot_be_read_is_set_apart_and_removed_by_the_unsafe_de
     for n in 0..3 {
         writer.create(&REQUESTS, n).await;
     }
-    store.damage(&key(1));
+    store.corruption(&key(1));
     check_unsafe_delete_permission(&Served::over(store.clone())).await;
     let served = Served::over(store);
     served.ready().await;
@@ -224,7 +224,7 @@ async fn a_flipped_bit_on_disk_costs_one_object_and_not_its_resource() {
     seal.0.store(true, Ordering::Relaxed);
     let (store, opened) = RocksStore::open(options()).unwrap();
     seal.0.store(false, Ordering::Relaxed);
-    assert_eq!(opened.damaged, [key(1).to_string()]);
+    assert_eq!(opened.corrupted, [key(1).to_string()]);
     let served = Served::over(store.clone());
     served.ready().await;
     check_only_corrupt_object_fails(&served).await;
@@ -233,7 +233,7 @@ async fn a_flipped_bit_on_disk_costs_one_object_and_not_its_resource() {
     store.close(Duration::from_secs(10)).await.unwrap();
     drop(store);
     let (_, opened) = RocksStore::open(options()).unwrap();
-    assert!(opened.damaged.is_empty());
+    assert!(opened.corrupted.is_empty());
 }
 
 /// Until a cache is filled, the store serves gets, and lists that have a `limit` and no selectors. Watches and all other lists

@@ -146,9 +146,13 @@ impl<S: Store> ResourceStore<S> {
             }
         }
         tracing::warn!(%key, user = caller.user.name, "removing an object that cannot be read");
-        match self.store.remove_damaged(key, Removable::DamagedOrSealed).await {
+        match self
+            .store
+            .remove_corrupted(key, Removable::CorruptedOrSealed)
+            .await
+        {
             Ok(Outcome::Committed { .. }) => Ok(Deleted::Removed { uid: String::new() }),
-            Ok(Outcome::Conflict { .. }) | Err(StoreError::NotDamaged) => {
+            Ok(Outcome::Conflict { .. }) | Err(StoreError::NotCorrupted) => {
                 Err(ApiError::conflict(resource, name, "the object has been modified"))
             }
             Err(error) => Err(self.store_error(error)),

@@ -42,7 +42,7 @@ async fn a_write_a_minute_piles_up_no_range_deletions_logs_or_history() {
     {
         let engine = store.parts.lifecycle.engine().unwrap();
         let view = engine.view();
-        let below = store.floors().watchable_from.previous();
+        let below = store.compaction_revisions().watchable_from.previous();
         assert!(
             view.history(Revision(0), below)
                 .unwrap()
@@ -69,11 +69,11 @@ async fn a_log_full_of_range_deletions_from_0_8_opens_whole_and_is_flushed_in_pa
     engine.flush().unwrap();
     for minute in 1..=MINUTES {
         let name = minute.to_string();
-        let floor = put(&store, &name, &name).await.previous();
+        let compaction_revision = put(&store, &name, &name).await.previous();
         let steps = [
-            Step::PutMeta(Meta::ListableFrom, floor.0),
-            Step::PutMeta(Meta::WatchableFrom, floor.0),
-            Step::DropHistory(floor),
+            Step::PutMeta(Meta::ListableFrom, compaction_revision.0),
+            Step::PutMeta(Meta::WatchableFrom, compaction_revision.0),
+            Step::DropHistory(compaction_revision),
         ];
         engine.write(&steps, false).unwrap();
     }

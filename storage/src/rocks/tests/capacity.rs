@@ -7,7 +7,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::fixture::{
-    TestClock, close, floors, key, options, put, put_each_second, run_housekeeping, value, with_free,
+    TestClock, close, compaction_revisions, key, options, put, put_each_second, run_housekeeping, value,
+    with_free,
 };
 use crate::rocks::RocksStore;
 use crate::{FreeSpace, Growth, Health, Limit, Options, Outcome, Revision, Store, StoreError, Transaction};
@@ -125,7 +126,7 @@ async fn a_start_measures_the_disk_and_keeps_a_window_below_the_minimum() {
     assert_eq!(store.metrics().disk_free_bytes.get(), 10 << 30);
     put_each_second(&store, &clock).await;
     clock.set(40);
-    assert_eq!(run_housekeeping(&store).await, floors(19, 19));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     close(store).await;
     let store = with((1 << 30) - 1);
     let refused = store.transact(Transaction::create(key("two"), value("x"))).await;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::fixture::{
-    TestClock, check_values, close, floors, incompressible, key, open, options, put, spoil_record,
-    spoil_table, spoiled_change, text_of,
+    TestClock, check_values, close, compaction_revisions, incompressible, key, open, options, put,
+    spoil_record, spoil_table, spoiled_change, text_of,
 };
 use crate::rocks::capacity::Room;
 use crate::rocks::column_families::{HISTORY, STATE, Step};
@@ -15,7 +15,7 @@ use crate::rocks::{MaintenanceError, OpenError, RocksStore, check, restore, veri
 use crate::{At, Events, KeyRange, Options, Page, Removable, Revision, Signal, Store, StoreError};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_damaged_on_disk_is_reported_and_served_from_memory_until_the_next_start() {
+async fn a_value_corrupted_on_disk_is_reported_and_served_from_memory_until_the_next_start() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     let one = put(&store, "one", "first").await;
@@ -23,31 +23,31 @@ async fn a_value_damaged_on_disk_is_reported_and_served_from_memory_until_the_ne
     clock.set(77);
     let whole = check_values(&store).await;
     assert_eq!((whole.objects, whole.history_records), (2, 2));
-    assert!(whole.damaged.is_empty() && whole.damaged_history.is_empty());
+    assert!(whole.corrupted.is_empty() && whole.corrupted_history.is_empty());
     assert_eq!(store.metrics().values_checked_seconds.get(), 77);
     spoil_record(&store, "one", "first", one);
     for failures in 1..=2 {
-        assert_eq!(check_values(&store).await.damaged, [key("one").to_string()]);
+        assert_eq!(check_values(&store).await.corrupted, [key("one").to_string()]);
         assert_eq!(store.metrics().value_check_failures.get(), failures);
         assert_eq!(store.metrics().checksum_failures.get(), failures);
     }
     assert_eq!(text_of(&store, "one").await.unwrap(), "first");
-    assert!(store.damaged().is_empty(), "the value in memory is good");
+    assert!(store.corrupted().is_empty(), "the value in memory is good");
     close(store).await;
 
     let (store, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
-    assert_eq!(opened.damaged, [key("one").to_string()]);
+    assert_eq!(opened.corrupted, [key("one").to_string()]);
     assert!(matches!(
         store.get(&key("one")).await,
         Err(StoreError::Corrupt { .. })
     ));
     assert_eq!(text_of(&store, "two").await.unwrap(), "second");
     assert!(
-        check_values(&store).await.damaged.is_empty(),
+        check_values(&store).await.corrupted.is_empty(),
         "it was reported when the store was opened"
     );
     store
-        .remove_damaged(&key("one"), Removable::Damaged)
+        .remove_corrupted(&key("one"), Removable::Corrupted)
         .await
         .unwrap();
     put(&store, "one", "anew").await;
@@ -55,21 +55,21 @@ async fn a_value_damaged_on_disk_is_reported_and_served_from_memory_until_the_ne
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_makes_a_value_damaged_on_disk_whole_again() {
+async fn a_write_makes_a_value_corrupted_on_disk_whole_again() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     let one = put(&store, "one", "first").await;
     spoil_record(&store, "one", "first", one);
-    assert_eq!(check_values(&store).await.damaged.len(), 1);
+    assert_eq!(check_values(&store).await.corrupted.len(), 1);
     put(&store, "one", "second").await;
-    assert!(check_values(&store).await.damaged.is_empty());
+    assert!(check_values(&store).await.corrupted.is_empty());
     close(store).await;
     let (_, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
-    assert!(opened.damaged.is_empty());
+    assert!(opened.corrupted.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_is_reported_by_key_and_needs_a_backup_of_another_volume() {
+async fn a_corrupted_block_is_reported_by_key_and_needs_a_backup_of_another_volume() {
     for spoiled in [0, 30, 59] {
         let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
         let store = open(&root, &clock);
@@ -87,30 +87,30 @@ async fn a_damaged_block_is_reported_by_key_and_needs_a_backup_of_another_volume
         spoil_table(&root, &incompressible(spoiled).as_bytes()[1000..1100]);
         let name = format!("{spoiled:03}");
         let report = check_values(&store).await;
-        assert!(report.damaged.contains(&key(&name).to_string()), "{report:?}");
-        assert!(report.damaged.len() < 10, "{report:?}");
-        assert_eq!(report.objects, 60 - report.damaged.len() as u64);
+        assert!(report.corrupted.contains(&key(&name).to_string()), "{report:?}");
+        assert!(report.corrupted.len() < 10, "{report:?}");
+        assert_eq!(report.objects, 60 - report.corrupted.len() as u64);
         for number in 0..60 {
             let found = text_of(&store, &format!("{number:03}")).await;
             assert_eq!(found, Some(incompressible(number)), "{number}");
         }
         let refused = store.backup(&links, 0, &|_| ()).unwrap_err();
         assert!(
-            matches!(refused, MaintenanceError::Open(OpenError::Damaged { .. })),
+            matches!(refused, MaintenanceError::Open(OpenError::Corrupted { .. })),
             "{refused}"
         );
         close(store).await;
         let refused = RocksStore::open(options(root.path(), &clock)).map(|_| ());
-        assert!(matches!(refused, Err(OpenError::Damaged { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(OpenError::Corrupted { .. })), "{refused:?}");
         let verified = verify(&options(root.path(), &clock), &|_| {}).map(|_| ());
         assert!(
-            matches!(verified, Err(MaintenanceError::Open(OpenError::Damaged { .. }))),
+            matches!(verified, Err(MaintenanceError::Open(OpenError::Corrupted { .. }))),
             "{verified:?}"
         );
-        // A backup of links shares the damaged file.
+        // A backup of links shares the corrupted file.
         let target = options(&root.path().join("restored"), &clock);
         let refused = restore(&linked.path, &target, &|_, value| Ok(value), &|_| {}).unwrap_err();
-        assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
+        assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
         let restored = restore(&copies, &target, &|_, value| Ok(value), &|_| {}).unwrap();
         assert_eq!((restored.objects, restored.skipped.len()), (60, 0));
     }
@@ -137,7 +137,7 @@ async fn a_row_with_a_malformed_key_fails_the_check() {
         assert!(matches!(checked, Err(StoreError::Corrupt { .. })), "{checked:?}");
         assert_eq!(store.metrics().value_check_failures.get(), 1);
         assert_eq!(store.metrics().values_checked_seconds.get(), 0);
-        assert_eq!(store.floors().watchable_from, Revision(1));
+        assert_eq!(store.compaction_revisions().watchable_from, Revision(1));
     }
 }
 
@@ -199,7 +199,7 @@ async fn a_check_is_due_if_its_last_time_is_in_the_future() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn floors_rise_above_a_damaged_history_record() {
+async fn compaction_revisions_rise_above_a_corrupted_history_record() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     for name in ["one", "two", "three", "four"] {
@@ -213,10 +213,10 @@ async fn floors_rise_above_a_damaged_history_record() {
     drop(engine);
     let report = check_values(&store).await;
     assert_eq!(
-        (report.history_records, &report.damaged_history[..]),
+        (report.history_records, &report.corrupted_history[..]),
         (4, &[3][..])
     );
-    assert_eq!(store.floors(), floors(4, 4));
+    assert_eq!(store.compaction_revisions(), compaction_revisions(4, 4));
     let watched = store.watch(&KeyRange::all(), Revision(3)).await.map(|_| ());
     assert!(
         matches!(watched, Err(StoreError::Compacted { .. })),
@@ -229,13 +229,16 @@ async fn floors_rise_above_a_damaged_history_record() {
         matches!(scanned, Err(StoreError::Compacted { .. })),
         "{scanned:?}"
     );
-    assert!(check_values(&store).await.damaged_history.is_empty());
+    assert!(check_values(&store).await.corrupted_history.is_empty());
     close(store).await;
-    assert_eq!(open(&root, &clock).floors(), floors(4, 4));
+    assert_eq!(
+        open(&root, &clock).compaction_revisions(),
+        compaction_revisions(4, 4)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn floors_rise_above_a_damaged_block_of_history() {
+async fn compaction_revisions_rise_above_a_corrupted_block_of_history() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     for number in 0..60 {
@@ -247,12 +250,12 @@ async fn floors_rise_above_a_damaged_block_of_history() {
     drop(engine);
     spoil_table(&root, &incompressible(30).as_bytes()[1000..1100]);
     let report = check_values(&store).await;
-    assert!(report.damaged.is_empty(), "{report:?}");
-    let floor = store.floors().watchable_from;
-    assert_eq!(report.damaged_history, [floor.0 - 1]);
+    assert!(report.corrupted.is_empty(), "{report:?}");
+    let compaction_revision = store.compaction_revisions().watchable_from;
+    assert_eq!(report.corrupted_history, [compaction_revision.0 - 1]);
     // The thirty-first change is at revision 32, and blocks hold a handful of changes.
-    assert!((32..45).contains(&floor.0), "{floor}");
-    let mut events = store.watch(&KeyRange::all(), floor).await.unwrap();
+    assert!((32..45).contains(&compaction_revision.0), "{compaction_revision}");
+    let mut events = store.watch(&KeyRange::all(), compaction_revision).await.unwrap();
     assert!(matches!(events.next().await, Some(Signal::Change(_))));
 }
 

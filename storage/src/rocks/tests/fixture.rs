@@ -15,7 +15,7 @@ use crate::rocks::folder::engine_folder;
 use crate::rocks::volume::Volume;
 use crate::rocks::{CheckReport, RocksStore};
 use crate::seal::Unsealed;
-use crate::{EventKind, Floors, FreeSpace, Key, Options, Revision, Store};
+use crate::{CompactionRevisions, EventKind, FreeSpace, Key, Options, Revision, Store};
 
 pub(super) const GRACE: Duration = Duration::from_secs(10);
 
@@ -76,20 +76,20 @@ pub(super) fn with_free(root: &TempDir, clock: &TestClock, free: &Arc<AtomicU64>
     RocksStore::open(options).unwrap().0
 }
 
-pub(super) async fn run_housekeeping(store: &RocksStore) -> Floors {
+pub(super) async fn run_housekeeping(store: &RocksStore) -> CompactionRevisions {
     let keeper = store.clone();
     tokio::task::spawn_blocking(move || keeper.run_housekeeping())
         .await
         .unwrap();
-    store.floors()
+    store.compaction_revisions()
 }
 
 pub(super) async fn close(store: RocksStore) {
     store.close(GRACE).await.unwrap();
 }
 
-pub(super) fn floors(listable: u64, watchable: u64) -> Floors {
-    Floors {
+pub(super) fn compaction_revisions(listable: u64, watchable: u64) -> CompactionRevisions {
+    CompactionRevisions {
         listable_from: Revision(listable),
         watchable_from: Revision(watchable),
     }
@@ -132,7 +132,7 @@ pub(super) fn spoiled_state(key: &Key, text: &str, at: Revision) -> Vec<u8> {
     record
 }
 
-/// Damages the record of a value on disk, under a running store.
+/// Corrupts the record of a value on disk, under a running store.
 pub(super) fn spoil_record(store: &RocksStore, name: &str, text: &str, revision: Revision) {
     let spoiled = spoiled_state(&key(name), text, revision);
     let engine = store.parts.lifecycle.engine().unwrap();

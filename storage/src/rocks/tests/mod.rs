@@ -3,7 +3,7 @@
 mod age;
 mod capacity;
 mod check;
-mod damage;
+mod corruption;
 mod fixture;
 mod past_reads;
 mod pressure;

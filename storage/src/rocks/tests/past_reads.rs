@@ -7,9 +7,9 @@ use crate::rocks::column_families::HISTORY;
 use crate::rocks::{history, read};
 use crate::{At, KeyRange, Page, Revision, Store, StoreError, Value};
 
-/// Files of history are removed whatever snapshots exist: a read that meets the gap is late, nothing is damaged.
+/// Files of history are removed whatever snapshots exist: a read that meets the gap is late, nothing is corrupted.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_past_read_whose_history_is_dropped_is_compacted_not_damaged() {
+async fn a_past_read_whose_history_is_dropped_is_compacted_not_corrupted() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     for round in 2..=9 {
@@ -73,7 +73,7 @@ async fn the_pages_of_a_past_state_undo_each_change_once() {
         assert_eq!(walked, Some(seen.len()), "two changes before each page");
     }
     assert_eq!(seen, names);
-    // Abandoned in the middle, the undone changes are dropped with the floor.
+    // Abandoned in the middle, the undone changes are dropped with the compaction revision.
     page.after = String::new();
     store.scan(&KeyRange::all(), At::Exactly(at), page).await.unwrap();
     assert!(store.parts.past_reads.kept_walked().is_some());

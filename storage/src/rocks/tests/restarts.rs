@@ -33,7 +33,7 @@ async fn etcd_17780_revision_does_not_decrease_after_compaction_of_a_tombstone()
 
 /// Compaction at a deletion, a restart, then a watch from there (etcd#18089, etcd#19179).
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_19179_a_deletion_at_the_floor_is_delivered_after_a_restart() {
+async fn etcd_19179_a_deletion_at_the_compaction_revision_is_delivered_after_a_restart() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     let created = put(&store, "one", "1").await;
@@ -151,10 +151,10 @@ fn newest_log(root: &TempDir) -> (PathBuf, u64) {
     (newest, length)
 }
 
-/// If files of history are removed before the floors are synced, a loss of power reverts the floors and not the removal, and
-/// the next start finds a gap.
+/// If files of history are removed before the compaction revisions are synced, a loss of power reverts the compaction revisions
+/// and not the removal, and the next start finds a gap.
 #[tokio::test(flavor = "multi_thread")]
-async fn floors_survive_a_loss_of_power_in_relaxed_mode() {
+async fn compaction_revisions_survive_a_loss_of_power_in_relaxed_mode() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = RocksStore::open(relaxed(root.path(), &clock)).unwrap().0;
     for name in ["one", "two"] {

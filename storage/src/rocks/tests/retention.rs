@@ -1,4 +1,4 @@
-//! Floors, the window, and the removal of old history.
+//! Compaction revisions, the window, and the removal of old history.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -6,25 +6,25 @@ use std::sync::atomic::AtomicU64;
 use tempfile::TempDir;
 
 use super::fixture::{
-    GRACE, SplitClock, TestClock, close, floors, key, open, options, put, put_each_second, run_housekeeping,
-    series, value, with_free,
+    GRACE, SplitClock, TestClock, close, compaction_revisions, key, open, options, put, put_each_second,
+    run_housekeeping, series, value, with_free,
 };
 use crate::rocks::column_families::HISTORY;
 use crate::rocks::{RocksStore, restore};
 use crate::{At, FreeSpace, KeyRange, Options, Page, Revision, Store, StoreError, Transaction};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn floors_follow_the_window_and_survive_a_restart() {
+async fn compaction_revisions_follow_the_window_and_survive_a_restart() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     put_each_second(&store, &clock).await;
-    assert_eq!(run_housekeeping(&store).await, floors(1, 1));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(1, 1));
     clock.set(320);
-    assert_eq!(run_housekeeping(&store).await, floors(19, 19));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     close(store).await;
 
     let store = open(&root, &clock);
-    assert_eq!(store.floors(), floors(19, 19));
+    assert_eq!(store.compaction_revisions(), compaction_revisions(19, 19));
     assert!(
         store
             .scan(&KeyRange::all(), At::Exactly(Revision(19)), Page::default())
@@ -33,7 +33,7 @@ async fn floors_follow_the_window_and_survive_a_restart() {
     );
     clock.set(5000);
     // A quiet night: the newest state stays listable, the newest ten revisions watchable.
-    assert_eq!(run_housekeeping(&store).await, floors(30, 21));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(30, 21));
     assert!(store.watch(&KeyRange::all(), Revision(21)).await.is_ok());
     let refused = store
         .scan(&KeyRange::all(), At::Exactly(Revision(29)), Page::default())
@@ -63,9 +63,9 @@ async fn a_clock_that_goes_back_does_not_reorder_history() {
     clock.set(10);
     put(&store, "one", "2").await;
     clock.set(1299);
-    assert_eq!(run_housekeeping(&store).await, floors(1, 1));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(1, 1));
     clock.set(1302);
-    assert_eq!(run_housekeeping(&store).await, floors(3, 1));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(3, 1));
 }
 
 /// Commits made after a wall clock was ahead for a while looked new until it had caught up.
@@ -91,14 +91,14 @@ async fn history_ages_although_the_wall_clock_jumps() {
     }
     clock.uptime.set(315);
     // Revision 18 is of second 15, the newest 10 of 33 stay watchable.
-    assert_eq!(run_housekeeping(&store).await, floors(17, 17));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(17, 17));
     close(store).await;
     // A new process counts from its start.
     clock.uptime.set(7);
     let store = open();
-    assert_eq!(run_housekeeping(&store).await, floors(17, 17));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(17, 17));
     clock.uptime.set(308);
-    assert_eq!(run_housekeeping(&store).await, floors(33, 24));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(33, 24));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,9 +126,9 @@ async fn files_of_old_history_are_removed() {
     );
 }
 
-/// If the batch that raises the floors fails and the files below them are removed, the next start finds a gap.
+/// If the batch that raises the compaction revisions fails and the files below them are removed, the next start finds a gap.
 #[tokio::test(flavor = "multi_thread")]
-async fn files_below_floors_that_are_not_durable_are_kept() {
+async fn files_below_compaction_revisions_that_are_not_durable_are_kept() {
     for is_poisoned in [false, true] {
         let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
         let store = open(&root, &clock);
@@ -140,11 +140,11 @@ async fn files_below_floors_that_are_not_durable_are_kept() {
             put(&store, name, "x").await;
         }
         // The state after a compaction whose batch failed.
-        store.parts.retention.raise(floors(4, 4));
+        store.parts.retention.raise(compaction_revisions(4, 4));
         if is_poisoned {
             store.parts.lifecycle.poison("injected");
         }
-        assert_eq!(run_housekeeping(&store).await, floors(4, 4));
+        assert_eq!(run_housekeeping(&store).await, compaction_revisions(4, 4));
         close(store).await;
         let (_, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
         assert_eq!((opened.watchable_from, opened.history_records), (1, 4));
@@ -166,7 +166,7 @@ async fn the_window_metric_is_not_short_in_a_new_restarted_or_restored_store() {
     let store = open(&root, &clock);
     assert_eq!(window(&store), 300, "after a restart");
     clock.set(6000);
-    assert_eq!(run_housekeeping(&store).await, floors(2, 1));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(2, 1));
     close(store).await;
     let store = open(&root, &clock);
     assert_eq!(window(&store), 1000, "after a compaction and a restart");
@@ -202,11 +202,11 @@ async fn compaction_passes_a_full_queue() {
     let store = RocksStore::open(full).unwrap().0;
     let refused = store.transact(Transaction::create(key("two"), value("x"))).await;
     assert!(matches!(refused, Err(StoreError::Busy { .. })), "{refused:?}");
-    assert_eq!(run_housekeeping(&store).await, floors(19, 19));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     assert_eq!(store.metrics().compactions_skipped.get(), 0);
     store.parts.lifecycle.poison("injected");
     clock.set(325);
-    assert_eq!(run_housekeeping(&store).await, floors(19, 19));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     assert_eq!(store.metrics().compactions_skipped.get(), 1);
     assert!((series(&store, "compaction_seconds_count") - 1.0).abs() < 0.1);
 }
@@ -221,7 +221,7 @@ async fn a_disk_that_runs_short_shortens_the_window() {
     let store = with_free(&root, &clock, &free);
     put_each_second(&store, &clock).await;
     clock.set(95);
-    assert_eq!(run_housekeeping(&store).await, floors(19, 19));
+    assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     assert_eq!(store.metrics().window_seconds.get(), 76);
 }
 
@@ -244,7 +244,7 @@ async fn a_start_on_a_short_disk_compacts_at_once() {
     };
     let store = RocksStore::open(options).unwrap().0;
     let rises = async {
-        while store.floors() != floors(19, 19) {
+        while store.compaction_revisions() != compaction_revisions(19, 19) {
             tokio::task::yield_now().await;
         }
     };

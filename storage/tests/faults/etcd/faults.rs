@@ -276,7 +276,7 @@ async fn a_lagging_watch_ends_when_its_events_are_compacted() {
 
 /// One of two servers compacts; the other one learns it from etcd.
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_compact_in_turn_and_know_each_others_floors() {
+async fn servers_compact_in_turn_and_know_each_others_compaction_revisions() {
     let etcd = EtcdProcess::start().await;
     let open = || async {
         let options = EtcdOptions {
@@ -287,13 +287,19 @@ async fn servers_compact_in_turn_and_know_each_others_floors() {
     };
     let (one, two, other) = (open().await, open().await, etcd.store().await);
     let first = put(&one, "one", "first").await;
-    eventually(|| one.floors().listable_from > first || two.floors().listable_from > first).await;
+    eventually(|| {
+        one.compaction_revisions().listable_from > first || two.compaction_revisions().listable_from > first
+    })
+    .await;
     let refused = other
         .scan(&KeyRange::all(), At::Exactly(Revision::INITIAL), Page::default())
         .await;
-    let Err(StoreError::Compacted { floor, .. }) = refused else {
+    let Err(StoreError::Compacted {
+        compaction_revision, ..
+    }) = refused
+    else {
         panic!("{refused:?}");
     };
-    assert_eq!(other.floors().listable_from, floor);
-    assert!(floor > Revision::INITIAL.next());
+    assert_eq!(other.compaction_revisions().listable_from, compaction_revision);
+    assert!(compaction_revision > Revision::INITIAL.next());
 }

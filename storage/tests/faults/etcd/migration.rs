@@ -50,13 +50,13 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
     assert!(LAST < old.created && old.created == old.modified && old.modified < start);
 
     // What a client knows from before is gone, also where etcd has a revision of that number. So are the states of the copy.
-    let floor = store.floors().listable_from;
-    assert_eq!(floor, start);
+    let compaction_revision = store.compaction_revisions().listable_from;
+    assert_eq!(compaction_revision, start);
     for known in [Revision(3), LAST, old.created.previous()] {
         let scan = store.scan(&all, At::Exactly(known), Page::default()).await.err();
         for refused in [scan, store.watch(&all, known).await.err()] {
             assert!(
-                matches!(refused, Some(StoreError::Compacted { requested, floor: at }) if (requested, at) == (known, floor)),
+                matches!(refused, Some(StoreError::Compacted { requested, compaction_revision: at }) if (requested, at) == (known, compaction_revision)),
                 "{refused:?}"
             );
         }
@@ -82,7 +82,7 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
                 );
                 break;
             }
-            Signal::Compacted(floor) => panic!("compacted to {floor}"),
+            Signal::Compacted(compaction_revision) => panic!("compacted to {compaction_revision}"),
         }
     }
     store.request_progress();
@@ -96,7 +96,7 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
     let revision = changed.next();
     assert!(matches!(deleted[..], [Ok(Outcome::Committed { revision: at })] if at == revision));
     store.compact(changed).await.unwrap();
-    assert_eq!(store.floors().watchable_from, revision);
+    assert_eq!(store.compaction_revisions().watchable_from, revision);
     assert_eq!(
         store.export(&file, 0, &|_, _, _| {}).await.unwrap().revision,
         revision.0

@@ -142,7 +142,7 @@ async fn objects_move_to_etcd_and_back() {
         .await
         .unwrap();
     assert!(scan.entries.iter().all(|(_, entry)| entry.modified > newest));
-    assert!(store.floors().listable_from > newest);
+    assert!(store.compaction_revisions().listable_from > newest);
     assert_eq!(store.current_revision().await.unwrap().0, report.revision);
     let again = import(etcd.options(), &file).await;
     assert!(
@@ -240,7 +240,7 @@ async fn many_objects_move_within_two_minutes_each_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_export_is_refused_before_anything_is_written() {
+async fn a_corrupted_export_is_refused_before_anything_is_written() {
     let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("all.export");

@@ -8,7 +8,7 @@ use drydock_storage::conformance::{put, thing};
 use drydock_storage::etcd::{EtcdOptions, EtcdStore};
 use drydock_storage::seal::{Seal, SealMetrics, Sealer};
 use drydock_storage::{
-    At, Damaged, Events as _, KeyRange, Outcome, Page, Removable, Revision, Signal, Store, StoreError,
+    At, Corrupted, Events as _, KeyRange, Outcome, Page, Removable, Revision, Signal, Store, StoreError,
     Transaction, Unread,
 };
 
@@ -87,22 +87,22 @@ async fn a_value_under_a_missing_key_is_never_absent() {
     let refused = store.scan(&all, At::Latest, Page::default()).await.unwrap_err();
     assert!(matches!(refused, StoreError::Sealed { .. }), "{refused}");
     let apart = Page {
-        damaged: Damaged::SetApart,
+        corrupted: Corrupted::SetApart,
         ..Page::default()
     };
     let scan = store.scan(&all, At::Latest, apart).await.unwrap();
     assert_eq!(scan.entries.len(), 1);
-    assert_eq!(scan.damaged, [(thing("one"), Unread::Sealed(why.into()))]);
+    assert_eq!(scan.corrupted, [(thing("one"), Unread::Sealed(why.into()))]);
     // The key comes back.
     seal.replace(rules(&[("new", 2), ("old", 1)]));
     assert!(store.get(&thing("one")).await.unwrap().entry.is_some());
     // Or the value is given up.
     seal.replace(rules(&[("new", 2)]));
     let one = thing("one");
-    let refused = store.remove_damaged(&one, Removable::Damaged).await;
+    let refused = store.remove_corrupted(&one, Removable::Corrupted).await;
     assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
     let removed = store
-        .remove_damaged(&one, Removable::DamagedOrSealed)
+        .remove_corrupted(&one, Removable::CorruptedOrSealed)
         .await
         .unwrap();
     assert!(matches!(removed, Outcome::Committed { .. }));

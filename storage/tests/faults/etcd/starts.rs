@@ -52,7 +52,7 @@ async fn a_prefix_of_somebody_else_is_refused() {
     assert!(is_untouched(&etcd, 4));
 }
 
-/// The outer store would take the keys of the inner one for damaged keys of its own.
+/// The outer store would take the keys of the inner one for corrupted keys of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_inside_of_that_of_another_store_is_refused() {
     let etcd = EtcdProcess::start().await;

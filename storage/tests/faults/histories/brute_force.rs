@@ -86,7 +86,7 @@ impl Model {
         Scan {
             revision: self.revision,
             entries: entries.map(|(key, entry)| (key.clone(), entry.clone())).collect(),
-            damaged: Vec::new(),
+            corrupted: Vec::new(),
             more: false,
         }
     }

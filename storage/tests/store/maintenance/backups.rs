@@ -75,7 +75,7 @@ async fn restoring_an_older_backup_skips_more_revisions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_backup_is_refused() {
+async fn a_corrupted_backup_is_refused() {
     let root = TempDir::new().unwrap();
     let store = filled(&root.path().join("store")).await;
     let report = store.backup(&root.path().join("backups"), 0, &quiet).unwrap();

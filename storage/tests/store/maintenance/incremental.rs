@@ -51,7 +51,7 @@ async fn incremental_backups_share_files_and_each_of_them_is_restored() {
             least > shown.0 + JUMP - 10,
             "an object has the old revision {least}"
         );
-        assert_eq!(new.floors().watchable_from, Revision(most));
+        assert_eq!(new.compaction_revisions().watchable_from, Revision(most));
     }
 
     let third = store.backup_incrementally(&folder, 2).unwrap();
@@ -114,7 +114,7 @@ async fn no_incremental_backup_is_taken_of_a_nearly_full_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_incremental_backup_is_reported_and_not_restored() {
+async fn a_corrupted_incremental_backup_is_reported_and_not_restored() {
     let root = TempDir::new().unwrap();
     let store = filled(&root.path().join("store")).await;
     let folder = root.path().join("copies");
@@ -126,13 +126,13 @@ async fn a_damaged_incremental_backup_is_reported_and_not_restored() {
     std::fs::write(&table, &bytes).unwrap();
     let target = root.path().join("restored");
     let refused = restore(&folder, &options(&target), &|_, value| Ok(value), &quiet).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
     assert!(!target.join("format").exists());
     // The next backup finds the changed file.
     std::fs::write(&table, whole.get(..whole.len() - 1).unwrap()).unwrap();
     put(&store, "late", "late").await;
     let refused = store.backup_incrementally(&folder, 0).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

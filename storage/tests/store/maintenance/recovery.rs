@@ -70,7 +70,7 @@ async fn verify_finds_what_a_start_finds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_store_is_not_recovered_as_damaged() {
+async fn a_newer_store_is_not_recovered_as_corrupted() {
     let root = TempDir::new().unwrap();
     let folder = root.path().join("store");
     filled(&folder).await.close(GRACE).await.unwrap();
@@ -178,7 +178,7 @@ async fn loss_must_be_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_without_its_mark_is_damaged_and_recoverable() {
+async fn a_store_without_its_mark_is_corrupted_and_recoverable() {
     let root = TempDir::new().unwrap();
     let folder = root.path().join("store");
     filled(&folder).await.close(GRACE).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_store_without_its_mark_is_damaged_and_recoverable() {
     let Err(refused) = RocksStore::open(options(&folder)) else {
         panic!("it opened without its mark");
     };
-    assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
     let verified = verify(&options(&folder), &quiet).unwrap_err();
     assert_eq!(verified.to_string(), refused.to_string());
     let report = recover(&options(&folder), true, &quiet).unwrap();
@@ -195,7 +195,7 @@ async fn a_store_without_its_mark_is_damaged_and_recoverable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_without_its_format_is_damaged_and_recoverable() {
+async fn a_store_without_its_format_is_corrupted_and_recoverable() {
     let root = TempDir::new().unwrap();
     let folder = root.path().join("store");
     filled(&folder).await.close(GRACE).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_store_without_its_format_is_damaged_and_recoverable() {
     let Err(refused) = RocksStore::open(options(&folder)) else {
         panic!("it opened without its format");
     };
-    assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
     let verified = verify(&options(&folder), &quiet).unwrap_err();
     assert_eq!(verified.to_string(), refused.to_string());
     let report = recover(&options(&folder), true, &quiet).unwrap();

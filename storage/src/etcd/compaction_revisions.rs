@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::keyspace::Keyspace;
 use super::members::Members;
-use crate::{Floors, Revision};
+use crate::{CompactionRevisions, Revision};
 
 /// How long etcd may take to tell the compacted revision.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -20,18 +20,18 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// The newest revision known to be compacted.
 #[derive(Debug, Default)]
-pub(super) struct KnownFloors {
+pub(super) struct KnownCompactionRevisions {
     compacted: AtomicU64,
 }
 
-impl KnownFloors {
-    /// Both floors. A state of the compacted revision could still be listed, but not watched from: the value before its
-    /// event is gone.
-    pub(super) fn floors(&self) -> Floors {
-        let floor = Revision(self.compacted.load(Ordering::Acquire)).next();
-        Floors {
-            listable_from: floor,
-            watchable_from: floor,
+impl KnownCompactionRevisions {
+    /// Both compaction revisions. A state of the compacted revision could still be listed, but not watched from: the value before
+    /// its event is gone.
+    pub(super) fn compaction_revisions(&self) -> CompactionRevisions {
+        let compaction_revision = Revision(self.compacted.load(Ordering::Acquire)).next();
+        CompactionRevisions {
+            listable_from: compaction_revision,
+            watchable_from: compaction_revision,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Every kind of file with every kind of damage: the store does not open, quarantines values by name, or has
+//! Every kind of file with every kind of corruption: the store does not open, quarantines values by name, or has
 //! everything. There is never a silent difference.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,10 +69,10 @@ async fn close(store: RocksStore) {
     store.close(GRACE).await.unwrap();
 }
 
-/// The content of the undamaged store.
+/// The content of the intact store.
 struct Expected {
     revision: Revision,
-    floor: Revision,
+    compaction_revision: Revision,
     state: State,
     history: Vec<drydock_storage::Event>,
 }
@@ -93,9 +93,9 @@ async fn sample() -> (Files, Files, Expected) {
     write(&store, 150..260).await;
     let expected = Expected {
         revision: store.current_revision().await.unwrap(),
-        floor: store.floors().watchable_from,
+        compaction_revision: store.compaction_revisions().watchable_from,
         state: state_at(&store, At::Latest).await,
-        history: changes_from(&store, store.floors().watchable_from).await,
+        history: changes_from(&store, store.compaction_revisions().watchable_from).await,
     };
     (older, as_left(store, &folder), expected)
 }
@@ -159,7 +159,7 @@ fn kind(path: &Path) -> Kind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Damage {
+enum Corruption {
     /// A flipped bit, at a position in thousandths of the file.
     Bit(usize),
     /// A page of zeros at a position.
@@ -172,7 +172,7 @@ enum Damage {
     Grown,
 }
 
-impl Damage {
+impl Corruption {
     fn name(self) -> &'static str {
         match self {
             Self::Bit(_) => "bit",
@@ -200,38 +200,38 @@ impl Damage {
     }
 }
 
-fn damages() -> Vec<Damage> {
+fn corruptions() -> Vec<Corruption> {
     let places = [0, 120, 333, 500, 777, 940, 999];
-    let mut damages: Vec<Damage> = places.iter().map(|place| Damage::Bit(*place)).collect();
-    damages.extend(places.iter().map(|place| Damage::Page(*place)));
-    damages.extend(places.iter().map(|place| Damage::Cut(*place)));
-    damages.extend([Damage::Missing, Damage::Older, Damage::Grown]);
-    damages
+    let mut corruptions: Vec<Corruption> = places.iter().map(|place| Corruption::Bit(*place)).collect();
+    corruptions.extend(places.iter().map(|place| Corruption::Page(*place)));
+    corruptions.extend(places.iter().map(|place| Corruption::Cut(*place)));
+    corruptions.extend([Corruption::Missing, Corruption::Older, Corruption::Grown]);
+    corruptions
 }
 
-/// A damaged file.
+/// A corrupted file.
 enum Becomes {
     Other(Vec<u8>),
     Gone,
 }
 
-/// Damages a file; `None` if that changes nothing.
-fn inflict(damage: Damage, bytes: &[u8], older: Option<&Vec<u8>>) -> Option<Becomes> {
+/// Corrupts a file; `None` if that changes nothing.
+fn inflict(corruption: Corruption, bytes: &[u8], older: Option<&Vec<u8>>) -> Option<Becomes> {
     let place = |thousandths: usize| bytes.len() * thousandths / 1000;
-    let mut damaged = bytes.to_vec();
-    match damage {
-        Damage::Bit(at) => *damaged.get_mut(place(at))? ^= 0x10,
-        Damage::Page(at) => {
+    let mut corrupted = bytes.to_vec();
+    match corruption {
+        Corruption::Bit(at) => *corrupted.get_mut(place(at))? ^= 0x10,
+        Corruption::Page(at) => {
             let from = place(at);
             let to = (from + 4096).min(bytes.len());
-            damaged.get_mut(from..to)?.fill(0);
+            corrupted.get_mut(from..to)?.fill(0);
         }
-        Damage::Cut(at) => damaged.truncate(place(at)),
-        Damage::Missing => return Some(Becomes::Gone),
-        Damage::Older => damaged.clone_from(older?),
-        Damage::Grown => damaged.extend([0x42; 100]),
+        Corruption::Cut(at) => corrupted.truncate(place(at)),
+        Corruption::Missing => return Some(Becomes::Gone),
+        Corruption::Older => corrupted.clone_from(older?),
+        Corruption::Grown => corrupted.extend([0x42; 100]),
     }
-    (damaged != bytes).then_some(Becomes::Other(damaged))
+    (corrupted != bytes).then_some(Becomes::Other(corrupted))
 }
 
 /// Opens the store: `false` if it does not open, `true` if its content is right or quarantined.
@@ -244,10 +244,10 @@ async fn is_refused_or_right(folder: &Path, expected: &Expected) -> Result<bool,
             return Ok(false);
         }
     };
-    if opened.revision != expected.revision.0 || opened.watchable_from != expected.floor.0 {
+    if opened.revision != expected.revision.0 || opened.watchable_from != expected.compaction_revision.0 {
         return Err(format!("opened at {opened:?}"));
     }
-    if !opened.damaged.is_empty() {
+    if !opened.corrupted.is_empty() {
         let range = drydock_storage::KeyRange::all();
         let scanned = store
             .scan(&range, At::Latest, drydock_storage::Page::default())
@@ -255,7 +255,7 @@ async fn is_refused_or_right(folder: &Path, expected: &Expected) -> Result<bool,
         if !matches!(scanned, Err(StoreError::Corrupt { .. })) {
             return Err(format!(
                 "{:?} are set apart, yet a scan shows {scanned:?}",
-                opened.damaged
+                opened.corrupted
             ));
         }
         close(store).await;
@@ -264,7 +264,7 @@ async fn is_refused_or_right(folder: &Path, expected: &Expected) -> Result<bool,
     if state_at(&store, At::Latest).await != expected.state {
         return Err("the state differs".to_owned());
     }
-    if changes_from(&store, expected.floor).await != expected.history {
+    if changes_from(&store, expected.compaction_revision).await != expected.history {
         return Err("the history differs".to_owned());
     }
     close(store).await;
@@ -284,32 +284,32 @@ async fn matrix(is_meant: impl Fn(Kind) -> bool) -> usize {
             continue;
         }
         let alike = older.iter().rev().find(|(path, _)| self::kind(path) == kind);
-        for damage in damages() {
-            let Some(damaged) = inflict(damage, bytes, alike.map(|(_, bytes)| bytes)) else {
+        for corruption in corruptions() {
+            let Some(corrupted) = inflict(corruption, bytes, alike.map(|(_, bytes)| bytes)) else {
                 continue;
             };
-            applied.insert((kind, damage.name()));
+            applied.insert((kind, corruption.name()));
             let root = TempDir::new().unwrap();
             let mut copy = files.clone();
-            match damaged {
-                Becomes::Other(damaged) => copy.insert(path.clone(), damaged),
+            match corrupted {
+                Becomes::Other(corrupted) => copy.insert(path.clone(), corrupted),
                 Becomes::Gone => copy.remove(path),
             };
             write_files(root.path(), &copy);
             match is_refused_or_right(root.path(), &expected).await {
                 Ok(true) => right += 1,
                 Ok(false) => refused += 1,
-                Err(difference) => wrong.push(format!("{}: {damage:?}: {difference}", path.display())),
+                Err(difference) => wrong.push(format!("{}: {corruption:?}: {difference}", path.display())),
             }
         }
     }
     assert!(wrong.is_empty(), "silent differences:\n{}", wrong.join("\n"));
     for kind in KINDS.into_iter().filter(|kind| is_meant(*kind)) {
-        for damage in damages() {
+        for corruption in corruptions() {
             assert_eq!(
-                applied.contains(&(kind, damage.name())),
-                damage.applies_to(kind),
-                "{kind:?}: {damage:?}"
+                applied.contains(&(kind, corruption.name())),
+                corruption.applies_to(kind),
+                "{kind:?}: {corruption:?}"
             );
         }
     }
@@ -318,17 +318,17 @@ async fn matrix(is_meant: impl Fn(Kind) -> bool) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_logs_never_differ_silently() {
+async fn corrupted_logs_never_differ_silently() {
     assert!(matrix(|kind| kind == Kind::Log).await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_tables_never_differ_silently() {
+async fn corrupted_tables_never_differ_silently() {
     assert!(matrix(|kind| kind == Kind::Table).await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_damaged_files_never_differ_silently() {
+async fn other_corrupted_files_never_differ_silently() {
     assert!(matrix(|kind| !matches!(kind, Kind::Log | Kind::Table)).await > 0);
 }
 
@@ -361,7 +361,7 @@ async fn several_older_files_never_differ_silently() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undamaged_store_is_right() {
+async fn an_intact_store_is_right() {
     let _shared = FAILPOINTS.read().await;
     let (_, files, expected) = sample().await;
     let root = TempDir::new().unwrap();

@@ -1,4 +1,4 @@
-//! Damage found by a start: refused if it is structural, else set apart.
+//! Corruption found by a start: refused if it is structural, else set apart.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,24 +17,24 @@ use crate::rocks::volume::Volume;
 use crate::rocks::{MaintenanceError, OpenError, RocksStore, recover, restore, verify, verify_backup};
 use crate::seal::{Seal, SealError, Sealed, Unsealed};
 use crate::{
-    At, Damaged, EventKind, Events, Key, KeyRange, Options, Outcome, Page, Removable, Revision, Scan, Signal,
-    Store, StoreError, Transaction,
+    At, Corrupted, EventKind, Events, Key, KeyRange, Options, Outcome, Page, Removable, Revision, Scan,
+    Signal, Store, StoreError, Transaction,
 };
 
-/// A page of a scan that sets damaged keys apart.
+/// A page of a scan that sets corrupted keys apart.
 fn apart(after: &str, limit: usize) -> Page {
     Page {
         after: after.to_owned(),
         limit,
-        damaged: Damaged::SetApart,
+        corrupted: Corrupted::SetApart,
     }
 }
 
-/// The keys of a scan, its damaged keys, and whether there are more.
+/// The keys of a scan, its corrupted keys, and whether there are more.
 fn listed(scan: Scan) -> (Vec<Key>, Vec<Key>, bool) {
     let keys = scan.entries.into_iter().map(|(key, _)| key);
-    let damaged = scan.damaged.into_iter().map(|(key, _)| key);
-    (keys.collect(), damaged.collect(), scan.more)
+    let corrupted = scan.corrupted.into_iter().map(|(key, _)| key);
+    (keys.collect(), corrupted.collect(), scan.more)
 }
 
 fn assert_names<T: std::fmt::Debug>(name: &str, result: Result<T, StoreError>) {
@@ -44,8 +44,8 @@ fn assert_names<T: std::fmt::Debug>(name: &str, result: Result<T, StoreError>) {
     }
 }
 
-/// A store with `one`, whose value is damaged, and `two`, whose value is not; and the revision of `one`.
-async fn with_damaged_value(root: &TempDir, clock: &TestClock) -> (RocksStore, Revision) {
+/// A store with `one`, whose value is corrupted, and `two`, whose value is not; and the revision of `one`.
+async fn with_corrupted_value(root: &TempDir, clock: &TestClock) -> (RocksStore, Revision) {
     let store = open(root, clock);
     let one = put(&store, "one", "first").await;
     put(&store, "two", "second").await;
@@ -53,15 +53,15 @@ async fn with_damaged_value(root: &TempDir, clock: &TestClock) -> (RocksStore, R
     let spoiled = spoiled_state(&key("one"), "first", one);
     tamper(root, &[Step::PutState(key("one"), spoiled)]);
     let (store, opened) = RocksStore::open(options(root.path(), clock)).unwrap();
-    assert_eq!(opened.damaged, [key("one").to_string()]);
-    assert_eq!(store.damaged(), [key("one")]);
+    assert_eq!(opened.corrupted, [key("one").to_string()]);
+    assert_eq!(store.corrupted(), [key("one")]);
     (store, one)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operations_on_a_damaged_value_name_it_and_the_rest_is_served() {
+async fn operations_on_a_corrupted_value_name_it_and_the_rest_is_served() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
-    let (store, one) = with_damaged_value(&root, &clock).await;
+    let (store, one) = with_corrupted_value(&root, &clock).await;
     let everything = KeyRange::all();
     assert_names("one", store.get(&key("one")).await);
     assert_names("one", store.scan(&everything, At::Latest, Page::default()).await);
@@ -87,15 +87,15 @@ async fn operations_on_a_damaged_value_name_it_and_the_rest_is_served() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_value_can_be_removed_and_stays_damaged_in_the_past() {
+async fn a_corrupted_value_can_be_removed_and_stays_corrupted_in_the_past() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
-    let (store, _) = with_damaged_value(&root, &clock).await;
+    let (store, _) = with_corrupted_value(&root, &clock).await;
     let everything = KeyRange::all();
     let again = put(&store, "two", "again").await;
-    let refused = store.remove_damaged(&key("two"), Removable::Damaged).await;
-    assert!(matches!(refused, Err(StoreError::NotDamaged)), "{refused:?}");
+    let refused = store.remove_corrupted(&key("two"), Removable::Corrupted).await;
+    assert!(matches!(refused, Err(StoreError::NotCorrupted)), "{refused:?}");
     let removed = store
-        .remove_damaged(&key("one"), Removable::Damaged)
+        .remove_corrupted(&key("one"), Removable::Corrupted)
         .await
         .unwrap();
     let revision = again.next();
@@ -117,11 +117,11 @@ async fn a_damaged_value_can_be_removed_and_stays_damaged_in_the_past() {
     put(&store, "one", "anew").await;
     close(store).await;
     let (_, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
-    assert!(opened.damaged.is_empty());
+    assert!(opened.corrupted.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_key_is_set_apart_on_one_page_only() {
+async fn a_corrupted_key_is_set_apart_on_one_page_only() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     put(&store, "a", "whole").await;
@@ -134,7 +134,7 @@ async fn a_damaged_key_is_set_apart_on_one_page_only() {
     let store = open(&root, &clock);
     let mut page = Page {
         limit: 1,
-        damaged: Damaged::SetApart,
+        corrupted: Corrupted::SetApart,
         ..Page::default()
     };
     let first = store
@@ -142,7 +142,7 @@ async fn a_damaged_key_is_set_apart_on_one_page_only() {
         .await
         .unwrap();
     assert!(first.more);
-    assert_eq!(first.damaged, []);
+    assert_eq!(first.corrupted, []);
     page.after = first.entries.last().unwrap().0.to_string();
     let second = store.scan(&KeyRange::all(), At::Latest, page).await.unwrap();
     assert!(!second.more);
@@ -150,7 +150,7 @@ async fn a_damaged_key_is_set_apart_on_one_page_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
+async fn a_backup_names_corrupted_values_and_a_restore_leaves_them_out() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let folder = root.path().join("store");
     let at = |folder: &Path| RocksStore::open(options(folder, &clock)).unwrap().0;
@@ -159,7 +159,7 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
     put(&store, "two", "second").await;
     let backups = root.path().join("backups");
     let whole = store.backup(&backups, 1, &|_| {}).unwrap();
-    assert!(whole.manifest.damaged.is_empty());
+    assert!(whole.manifest.corrupted.is_empty());
     close(store).await;
     let engine = Engine::open(
         &engine_folder(&folder),
@@ -178,12 +178,12 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
     clock.set(1);
     let report = store.backup(&backups, 1, &|_| {}).unwrap();
     assert_eq!(
-        (&report.manifest.damaged[..], report.manifest.objects),
+        (&report.manifest.corrupted[..], report.manifest.objects),
         (&named[..], 2)
     );
     assert!(
         whole.path.exists(),
-        "the last good backup of the damaged value was removed"
+        "the last good backup of the corrupted value was removed"
     );
     let seal: Arc<dyn Seal> = Arc::new(Unsealed);
     assert_eq!(
@@ -193,7 +193,7 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
     let copies = root.path().join("copies");
     for kept in 1..=2 {
         let report = store.backup_incrementally(&copies, 1).unwrap();
-        assert_eq!((&report.damaged[..], report.kept), (&named[..], kept));
+        assert_eq!((&report.corrupted[..], report.kept), (&named[..], kept));
     }
     for (name, from) in [("restored", &report.path), ("copied", &copies)] {
         let target = options(&root.path().join(name), &clock);
@@ -203,9 +203,9 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
         assert!(new.get(&key("two")).await.unwrap().entry.is_some());
         assert!(new.get(&key("one")).await.unwrap().entry.is_none());
     }
-    // Once a newer backup has no damage, the older ones are removed.
+    // Once a newer backup has no corruption, the older ones are removed.
     store
-        .remove_damaged(&key("one"), Removable::Damaged)
+        .remove_corrupted(&key("one"), Removable::Corrupted)
         .await
         .unwrap();
     let report = store.backup(&backups, 1, &|_| {}).unwrap();
@@ -415,11 +415,11 @@ async fn check_nothing_opens(store: &RocksStore) {
     let all = KeyRange::all();
     store.scan(&all, At::Latest, Page::default()).await.unwrap_err();
     let apart = Page {
-        damaged: Damaged::SetApart,
+        corrupted: Corrupted::SetApart,
         ..Page::default()
     };
     let scan = store.scan(&all, At::Latest, apart).await.unwrap();
-    assert_eq!((scan.entries.len(), scan.damaged.len()), (0, 3));
+    assert_eq!((scan.entries.len(), scan.corrupted.len()), (0, 3));
     let update = Transaction::update(key("three"), Revision(4), value("other"));
     assert!(matches!(
         store.transact(update).await,
@@ -430,7 +430,7 @@ async fn check_nothing_opens(store: &RocksStore) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_may_come_back() {
+async fn a_corrupted_sealed_value_is_set_apart_and_a_missing_key_is_no_corruption_and_may_come_back() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let vault = Arc::new(Vault(true.into()));
     let options = || Options {
@@ -464,11 +464,11 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
     );
     let (store, opened) = RocksStore::open(options()).unwrap();
     assert_eq!(
-        (&opened.damaged[..], opened.unopened),
+        (&opened.corrupted[..], opened.unopened),
         (&[key("one").to_string()][..], 1)
     );
     let backup = store.backup(&root.path().join("backups"), 0, &|_| {}).unwrap();
-    assert_eq!(backup.manifest.damaged, opened.damaged);
+    assert_eq!(backup.manifest.corrupted, opened.corrupted);
     assert!(get(&store, "one").await.contains("is corrupted"));
     let not_for_it = format!(
         "stored data of {} cannot be decrypted: it does not authenticate",
@@ -493,10 +493,10 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
         .unwrap();
     assert_eq!(get(&store, "three").await, "third");
     assert_eq!((get(&store, "two").await, store.unopened()), (not_for_it, 1));
-    let refused = store.remove_damaged(&key("two"), Removable::Damaged).await;
+    let refused = store.remove_corrupted(&key("two"), Removable::Corrupted).await;
     assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
     let removed = store
-        .remove_damaged(&key("two"), Removable::DamagedOrSealed)
+        .remove_corrupted(&key("two"), Removable::CorruptedOrSealed)
         .await;
     assert!(matches!(removed, Ok(Outcome::Committed { .. })), "{removed:?}");
     close(store).await;
@@ -504,7 +504,7 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
     vault.0.store(false, Ordering::Relaxed);
     let report = verify(&options(), &|_| {}).unwrap();
     assert_eq!(
-        (&report.damaged[..], report.unopened > 0),
+        (&report.corrupted[..], report.unopened > 0),
         (&[key("one").to_string()][..], true)
     );
     let refused = recover(&options(), true, &|_| {}).unwrap_err();
@@ -514,11 +514,11 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
     );
     vault.0.store(true, Ordering::Relaxed);
     let recovered = recover(&options(), true, &|_| {}).unwrap();
-    assert_eq!((recovered.lost, recovered.objects), (report.damaged, 1));
+    assert_eq!((recovered.lost, recovered.objects), (report.corrupted, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_never_skips_damaged_history() {
+async fn a_watch_never_skips_corrupted_history() {
     let (root, clock) = (TempDir::new().unwrap(), TestClock::default());
     let store = open(&root, &clock);
     for name in ["one", "two", "three"] {
@@ -529,7 +529,10 @@ async fn a_watch_never_skips_damaged_history() {
     let spoiled = spoiled_change("two", Revision(3));
     tamper(&root, &[Step::PutHistory(Revision(3), spoiled)]);
     let verified = verify(&options(root.path(), &clock), &|_| {}).unwrap();
-    assert_eq!((verified.damaged_history, verified.damaged.len()), (vec![3], 0));
+    assert_eq!(
+        (verified.corrupted_history, verified.corrupted.len()),
+        (vec![3], 0)
+    );
     let store = open(&root, &clock);
     let mut events = store.watch(&KeyRange::all(), Revision(2)).await.unwrap();
     assert_eq!(events.next().await, Some(Signal::Compacted(Revision(5))));
