@@ -18,7 +18,7 @@ use crate::schema::{Shape, Structural};
 ///
 /// # Errors
 /// Bytes that are not such a message.
-pub fn decode_message(
+pub(super) fn decode_message(
     bytes: &[u8],
     message: &Message,
     schema: Option<&Structural>,
@@ -77,7 +77,7 @@ pub fn decode_message(
     Ok(())
 }
 
-/// The message and number of the first field that [`decode_message`] would skip. Empty strings and messages do not count:
+/// The message and number of the first field that `decode_message` would skip. Empty strings and messages do not count:
 /// Go writes them for fields that are not set.
 ///
 /// # Errors
@@ -138,11 +138,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 /// One value of a field; `None` for a zero time, and for a field set that is not JSON.
-pub(super) fn value(
-    field: &Field,
-    part: Part<'_>,
-    schema: Option<&Structural>,
-) -> Result<Option<Value>, Malformed> {
+fn value(field: &Field, part: Part<'_>, schema: Option<&Structural>) -> Result<Option<Value>, Malformed> {
     let name = field.name;
     Ok(match field.kind {
         FieldKind::Text | FieldKind::Bytes => Some(part.text(name)?.into()),
@@ -198,7 +194,7 @@ fn time(bytes: &[u8]) -> Result<Option<Value>, Malformed> {
 }
 
 /// An entry of a map.
-pub(super) fn entry(bytes: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), Malformed> {
+fn entry(bytes: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), Malformed> {
     let (mut key, mut value) = (Cow::default(), Cow::default());
     let mut reader = Reader::new(bytes);
     while let Some((number, part)) = reader.next()? {

@@ -3,7 +3,6 @@
 //!
 //! ```text
 //! body ── Envelope::parse ──► raw ── decode ──► JSON, as a client with Go types would have sent it
-//!                               └── MessageView ──► JSON text, for what is only handed on
 //! JSON ── encode ──► message ── Envelope::wrap ──► body;  in a watch: frame
 //! ```
 //!
@@ -12,19 +11,16 @@
 mod decode;
 mod encode;
 mod int_or_string;
-mod view;
 mod wire;
-
-use std::borrow::Cow;
 
 use drydock_proto::protobuf::{META_V1_WATCH_EVENT, Message};
 use serde_json::{Map, Value};
 
 use crate::schema::Structural;
 
-pub use decode::{decode_message, first_unknown_field};
+use decode::decode_message;
+pub use decode::first_unknown_field;
 pub use encode::{EncodeError, encode_message};
-pub use view::MessageView;
 pub use wire::{key_bytes, write_bytes_key};
 
 /// The content type of the envelope.
@@ -146,7 +142,7 @@ impl<'a> Envelope<'a> {
 }
 
 /// Decodes a body: a message in an envelope. `apiVersion` and `kind` are those of the envelope, absent if it has none. See
-/// [`decode_message`] for `schema`.
+/// `decode_message` for `schema`.
 ///
 /// # Errors
 /// Bytes that are not such a message.
@@ -216,30 +212,6 @@ pub fn write_event(type_: &str, envelope: &[u8], out: &mut Vec<u8>) {
     write_bytes_key(2, extension, out);
     write_bytes_key(1, envelope.len(), out);
     out.extend_from_slice(envelope);
-}
-
-/// Reads an event of a watch, without its length: the type, and the envelope of the object. Absent parts are empty.
-///
-/// # Errors
-/// Bytes that are not an event.
-pub fn read_event(event: &[u8]) -> Result<(Cow<'_, str>, &[u8]), Malformed> {
-    let (mut type_, mut envelope) = (Cow::default(), &[][..]);
-    let mut reader = wire::Reader::new(event);
-    while let Some((number, part)) = reader.next()? {
-        match number {
-            1 => type_ = part.text("type")?,
-            2 => {
-                let mut extension = wire::Reader::new(part.bytes("object")?);
-                while let Some((number, part)) = extension.next()? {
-                    if number == 1 {
-                        envelope = part.bytes("raw")?;
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok((type_, envelope))
 }
 
 /// Fuzz target: decoding must not panic, and a decoded object must survive a round trip.
