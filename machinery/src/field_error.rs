@@ -4,7 +4,7 @@
 //! each violation, in the order of the walk. Paths, bodies and reasons are those of `k8s.io/apimachinery`, since clients
 //! display the bodies and match the reasons.
 //!
-//! Whatever the object, errors stay small: a list keeps [`MAX_ERRORS`] errors and [`MAX_LIST_BYTES`] of text, and an error
+//! Whatever the object, errors stay small: a list keeps [`MAX_ERRORS`] errors and `MAX_LIST_BYTES` of text, and an error
 //! prints the first 1 KiB of a value.
 
 mod error_list;
@@ -13,7 +13,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-pub use self::error_list::{ErrorList, MAX_ERRORS, MAX_LIST_BYTES};
+pub use self::error_list::{ErrorList, MAX_ERRORS};
 use crate::excerpt;
 
 /// How much of a value an error prints, in bytes.

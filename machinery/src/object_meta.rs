@@ -16,7 +16,7 @@ pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
 /// The maximum length of a field manager, in bytes.
 pub(crate) const MAX_FIELD_MANAGER_BYTES: usize = 128;
 /// The maximum number of owners of an object.
-pub const MAX_OWNERS: usize = 64;
+const MAX_OWNERS: usize = 64;
 /// How many owners an error about all of them prints.
 const OWNERS_SHOWN: usize = 2;
 /// How much of an owner's kind and name errors print, in bytes.

@@ -2,7 +2,7 @@
 //! sends only control frames matter.
 //!
 //! No I/O: received bytes are passed in, and bytes to send are taken out. What a client sends is bounded by
-//! [`MAX_INCOMING_BYTES`] and never kept.
+//! `MAX_INCOMING_BYTES` and never kept.
 
 use std::io::{self, Read, Write};
 
@@ -13,7 +13,7 @@ use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message, Utf8Bytes, WebSocket};
 
 /// The largest message a client may send, in bytes. Watches expect none.
-pub const MAX_INCOMING_BYTES: usize = 64 * 1024;
+const MAX_INCOMING_BYTES: usize = 64 * 1024;
 /// The initial size of the receive buffer, in bytes.
 const RECEIVE_BYTES: usize = 4 * 1024;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// The longest key in bytes: four parts of at most 253 bytes and their separators.
-pub const MAX_KEY_BYTES: usize = 1024;
+const MAX_KEY_BYTES: usize = 1024;
 
 /// Why a key was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -34,7 +34,7 @@ pub enum KeyError {
         /// How many were found.
         found: usize,
     },
-    /// The key is longer than [`MAX_KEY_BYTES`].
+    /// The key is longer than `MAX_KEY_BYTES`.
     #[error("a key has at most {MAX_KEY_BYTES} bytes, this one has {found}")]
     TooLong {
         /// Its length in bytes.
@@ -200,7 +200,7 @@ impl KeyRange {
 
     /// The bounds of the part of the range after the text `after`; none if it is empty.
     #[must_use]
-    pub fn bounds_after<'a>(&'a self, after: &'a str) -> Option<(Bound<&'a str>, Bound<&'a str>)> {
+    pub(crate) fn bounds_after<'a>(&'a self, after: &'a str) -> Option<(Bound<&'a str>, Bound<&'a str>)> {
         let is_whole = after.is_empty() || after < self.start.as_str();
         let lowest = if is_whole { self.start.as_str() } else { after };
         if !self.end.is_empty() && lowest >= self.end.as_str() {

@@ -21,7 +21,7 @@ mod store;
 mod sync;
 
 pub use error::{Limit, StoreError};
-pub use key::{Key, KeyError, KeyRange, MAX_KEY_BYTES};
+pub use key::{Key, KeyError, KeyRange};
 pub use options::{Durability, FreeSpace, MeasureDisk, Options};
 pub use revision::Revision;
 pub use store::{

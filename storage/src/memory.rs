@@ -68,7 +68,7 @@ impl MemoryStore {
 
     /// An empty store whose first transaction takes the revision after `revision`, as after a restore.
     #[must_use]
-    pub fn starting_at(revision: Revision) -> Self {
+    fn starting_at(revision: Revision) -> Self {
         let model = Model {
             keys: BTreeMap::new(),
             log: BTreeMap::new(),

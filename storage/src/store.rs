@@ -198,7 +198,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`StoreError::TooLarge`] for a value beyond [`Value::MAX_BYTES`].
-    pub fn check_size(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_size(&self) -> Result<(), StoreError> {
         let found = self.write.value().map_or(0, |value| value.bytes.len());
         if found > Value::MAX_BYTES {
             return Err(StoreError::TooLarge {
@@ -393,7 +393,11 @@ impl CompactionRevisions {
     ///
     /// # Errors
     /// [`StoreError::Compacted`] below the compaction revision, [`StoreError::Future`] beyond current.
-    pub fn check_listable(&self, revision: Revision, current: Revision) -> Result<Revision, StoreError> {
+    pub(crate) fn check_listable(
+        &self,
+        revision: Revision,
+        current: Revision,
+    ) -> Result<Revision, StoreError> {
         if revision > current {
             return Err(StoreError::Future {
                 requested: revision,
@@ -413,7 +417,7 @@ impl CompactionRevisions {
     ///
     /// # Errors
     /// [`StoreError::Compacted`] below the compaction revision, [`StoreError::Future`] beyond current + 1.
-    pub fn check_watchable(&self, first: Revision, current: Revision) -> Result<(), StoreError> {
+    pub(crate) fn check_watchable(&self, first: Revision, current: Revision) -> Result<(), StoreError> {
         if first > current.next() {
             return Err(StoreError::Future {
                 requested: first,

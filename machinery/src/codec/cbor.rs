@@ -2,7 +2,7 @@
 //! written as byte strings. Read are byte and text strings, items of indefinite length, times, and byte strings with an
 //! expected text encoding; what JSON cannot represent is refused.
 //!
-//! Decoding is linear and bounded: at most [`MAX_DEPTH`] levels and [`MAX_ITEMS`] items.
+//! Decoding is linear and bounded: at most `MAX_DEPTH` levels and `MAX_ITEMS` items.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -13,9 +13,9 @@ use serde_json::{Map, Number, Value};
 /// The content type of a document.
 pub const MEDIA_TYPE: &str = "application/cbor";
 /// How deep arrays, maps and tags may be nested.
-pub const MAX_DEPTH: usize = 128;
+const MAX_DEPTH: usize = 128;
 /// How many items a document may have.
-pub const MAX_ITEMS: usize = 1 << 20;
+const MAX_ITEMS: usize = 1 << 20;
 
 /// The longest header: a byte, and a number of 64 bits.
 const HEADER_BYTES: usize = 9;

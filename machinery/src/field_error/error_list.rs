@@ -11,7 +11,7 @@ pub const MAX_ERRORS: usize = 100;
 
 /// The maximum total size of the errors that are reported of one object, in bytes of their JSON form. Messages contain the
 /// errors once more than their causes, so a response has about twice this size.
-pub const MAX_LIST_BYTES: usize = 24 * 1024;
+const MAX_LIST_BYTES: usize = 24 * 1024;
 
 /// The last item of a message that does not contain all errors.
 const MORE_ERRORS: &str = "and more errors";
@@ -19,7 +19,7 @@ const MORE_ERRORS: &str = "and more errors";
 /// How much of a name messages print, in bytes. Valid names are shorter.
 const MAX_NAME_BYTES: usize = 1024;
 
-/// The validation errors of an object: at most [`MAX_ERRORS`], and at most [`MAX_LIST_BYTES`] of text. Once it is full,
+/// The validation errors of an object: at most [`MAX_ERRORS`], and at most `MAX_LIST_BYTES` of text. Once it is full,
 /// further errors are dropped, and iterators that extend it are not read further.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErrorList {

@@ -9,7 +9,7 @@ use super::{OperationError, PatchError, Patched};
 use crate::codec::{DecodeError, StrictError, json};
 
 /// The maximum number of operations of a patch.
-pub const MAX_OPERATIONS: usize = 10_000;
+pub(super) const MAX_OPERATIONS: usize = 10_000;
 
 /// The maximum total size of the values that `copy` operations add, in bytes.
 const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;

@@ -1,6 +1,6 @@
 //! EvictionHook: an interceptor without code.
 
-pub mod v1alpha3;
+mod v1alpha3;
 
 use super::{Kind, Scope, Version};
 

@@ -1,6 +1,6 @@
 //! EvictionInterceptor: registers an interceptor for all pods that match a rule, without editing the pods.
 
-pub mod v1alpha3;
+mod v1alpha3;
 
 use super::{Kind, Scope, Version};
 

@@ -4,12 +4,12 @@ use drydock_client::evictioninterceptor::{EvictionInterceptorSpec, EvictionInter
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> serde_json::Value {
+pub(super) fn spec_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> serde_json::Value {
+pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorStatus>()
 }

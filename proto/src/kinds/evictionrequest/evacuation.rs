@@ -32,7 +32,7 @@ pub const HOLD_FINALIZER: &str = INSTIGATORS_FINALIZER;
 /// The annotation with `spec.evacuators` as JSON, if the pod declares evacuators: the hub has no priorities or roles.
 pub const EVACUATORS_ANNOTATION: &str = "evacuation.coordination.k8s.io/evacuators";
 /// The maximum length of the prefix of the pod's name in the name of an Evacuation, in bytes.
-pub const MAX_POD_NAME_PREFIX: usize = 150;
+const MAX_POD_NAME_PREFIX: usize = 150;
 
 /// The length of a pod's uid.
 const UID_LENGTH: usize = 36;
@@ -60,7 +60,7 @@ pub static ALIAS: Alias = Alias {
 };
 
 /// The resource in its version.
-pub const VERSION: Version = Version {
+pub(super) const VERSION: Version = Version {
     name: "v1alpha1",
     alias: Some(&ALIAS),
     spec: spec_schema,
@@ -202,13 +202,13 @@ pub struct EvacuationStatus {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+fn spec_schema() -> Value {
     crate::schema::inlined::<EvacuationSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+fn status_schema() -> Value {
     crate::schema::inlined::<EvacuationStatus>()
 }
 

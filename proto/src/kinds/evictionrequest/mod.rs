@@ -4,7 +4,7 @@
 pub mod evacuation;
 mod single;
 pub mod v1alpha1;
-pub mod v1alpha3;
+mod v1alpha3;
 
 use serde_json::Value;
 

@@ -19,7 +19,7 @@ pub const DEFAULT_HEARTBEAT_DEADLINE_SECONDS: i32 = 1800;
 pub const COMPLETE: &str = "Complete";
 
 /// The version.
-pub const VERSION: Version = Version {
+pub(super) const VERSION: Version = Version {
     name: "v1alpha1",
     alias: None,
     spec: spec_schema,
@@ -166,13 +166,13 @@ pub struct PodEvictionStatus {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+fn spec_schema() -> Value {
     crate::schema::inlined::<EvictionRequestSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+fn status_schema() -> Value {
     crate::schema::inlined::<EvictionRequestStatus>()
 }
 

@@ -11,7 +11,7 @@ use crate::kinds::hidden::{hide, keep_hidden, members_mut};
 use crate::kinds::{Context, Conversion, ConversionError, Version};
 
 /// The version.
-pub const VERSION: Version = Version {
+pub(super) const VERSION: Version = Version {
     name: "v1alpha1",
     alias: None,
     spec: spec_schema,
@@ -88,13 +88,13 @@ pub struct DrainStatus {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+fn spec_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+fn status_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }
 

@@ -10,6 +10,6 @@ pub fn spec_schema() -> serde_json::Value {
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> serde_json::Value {
+pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }

@@ -16,7 +16,7 @@ pub fn default_action() -> Value {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+pub(super) fn spec_schema() -> Value {
     let mut schema = crate::schema::inlined::<NodeRolloutSpec>();
     let template = json!({
         "daemonSetPods": "Ignore",
@@ -48,7 +48,7 @@ pub fn spec_schema() -> Value {
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+pub(super) fn status_schema() -> Value {
     crate::schema::inlined::<NodeRolloutStatus>()
 }
 
