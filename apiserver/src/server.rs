@@ -18,9 +18,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_client::GROUP;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::{GROUP, KINDS};
+use drydock_proto::kinds::KINDS;
 use drydock_storage::{Health as StoreHealth, Store};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
@@ -109,8 +110,8 @@ async fn fail_if_host_serves_our_versions(host: &dyn Host) -> Result<(), RunErro
     let local = host.served_locally(GROUP).await.map_err(RunError::Lookup)?;
     let mut versions = KINDS
         .iter()
-        .flat_map(|kind| kind.faces)
-        .map(|served_version| served_version.version);
+        .flat_map(|kind| kind.versions)
+        .map(|version| version.name);
     match versions.find(|version| local.iter().any(|served| served == version)) {
         Some(version) => Err(RunError::VersionServedByHost { version }),
         None => Ok(()),

@@ -13,16 +13,17 @@ use std::{fmt, slice};
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance;
-use drydock_machinery::anti_affinity::AntiAffinity;
-use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::anti_affinity::AntiAffinity;
 use crate::karpenter::node_pool;
 use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
 use crate::node_drain::deadlines::DrainDeadlines;
+use crate::nodes::is_cordoned;
+use crate::placement::is_node_ready;
 use crate::surge::selects_one_node;
 
 /// How the status message begins for a pod that waits to leave last. It must not change: stored EvictionRequests contain it.
@@ -71,9 +72,7 @@ impl NodePin {
         let labels = || template.node_selector.iter().flatten();
         // Rule out cordoned and unready nodes only if a volume limits where the pod can run. If they were always ruled out,
         // draining a whole node pool would make every last replica that selects the pool look pinned, and delay its eviction.
-        let is_schedulable = |node: &Node| {
-            is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
-        };
+        let is_schedulable = |node: &Node| is_node_ready(node) && !is_cordoned(node);
         let fits = |node: &Node| {
             labels().all(|(key, value)| label(node, key) == Some(value))
                 && filters.iter().all(|one| one(node))

@@ -9,7 +9,6 @@ pub mod conformance;
 mod error;
 pub mod etcd;
 pub mod export;
-mod hex;
 mod key;
 pub mod memory;
 pub mod metrics;
@@ -22,10 +21,10 @@ mod store;
 mod sync;
 
 pub use error::{Limit, StoreError};
-pub use key::{Key, KeyError, KeyRange, MAX_KEY_BYTES};
+pub use key::{Key, KeyError, KeyRange};
 pub use options::{Durability, FreeSpace, MeasureDisk, Options};
 pub use revision::Revision;
 pub use store::{
-    At, Damaged, Entry, Event, EventKind, Events, Floors, Found, Growth, Health, Outcome, Page, Removable,
-    Scan, Signal, Store, Transaction, Unread, Value, Write, max_objects,
+    At, CompactionRevisions, Corrupted, Entry, Event, EventKind, Events, Found, Growth, Health, Outcome,
+    Page, Removable, Scan, Signal, Store, Transaction, Unread, Value, Write, max_objects,
 };

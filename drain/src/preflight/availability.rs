@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -19,6 +18,7 @@ use super::webhooks;
 use crate::budgets::PdbVerdict;
 use crate::checks::Check;
 use crate::names::truncated;
+use crate::placement::claims;
 use crate::surge::NoSurgeReason;
 use crate::{budgets, operators, pods};
 

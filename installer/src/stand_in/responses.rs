@@ -1,7 +1,8 @@
 //! What the stand-in responds. It is the same for every client and contains no stored data, so nobody is authenticated.
 
+use drydock_client::GROUP;
 use drydock_drain::stand_in::{CAUSE, MESSAGE, VERB};
-use drydock_proto::kinds::{GROUP, KINDS};
+use drydock_proto::kinds::KINDS;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, IF_NONE_MATCH};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -56,8 +57,8 @@ fn document(request: &Parts) -> Option<(StatusCode, Option<Value>)> {
 fn discovery(version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     for kind in KINDS {
-        for face in kind.faces.iter().filter(|face| face.version == version) {
-            let names = face.alias.map_or(kind.names(), |alias| alias.names);
+        for served in kind.versions.iter().filter(|served| served.name == version) {
+            let names = served.alias.map_or(kind.names(), |alias| alias.names);
             resources.push(json!({
                 "name": names.plural, "singularName": names.singular, "kind": names.kind, "shortNames": names.short_names,
                 "categories": kind.categories, "namespaced": kind.is_namespaced(), "verbs": [VERB],

@@ -8,7 +8,6 @@ use thiserror::Error;
 
 use super::error::{EngineError, OpenError};
 use crate::export::ExportError;
-use crate::hex::hex;
 use crate::record::{RecordError, Records, StoredState};
 use crate::{Key, StoreError, Value};
 
@@ -43,7 +42,7 @@ pub enum MaintenanceError {
     },
     /// A backup or an export has changed since it was written.
     #[error("{path} is corrupted: {what}. Use another one")]
-    Damaged {
+    Corrupted {
         /// The file or folder.
         path: PathBuf,
         /// What was found.
@@ -117,6 +116,6 @@ impl ContentHash {
     }
 
     pub(crate) fn finish(self) -> String {
-        hex(&self.0.finalize())
+        hex::encode(self.0.finalize())
     }
 }

@@ -1,12 +1,10 @@
 //! EvictionHook: an interceptor without code.
 
-pub mod v1alpha3;
+mod v1alpha3;
 
-pub use drydock_client::evictionhook::*;
+use super::{Kind, Scope, Version};
 
-use super::{Face, Kind, Scope};
-
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "EvictionHook",
     plural: "evictionhooks",
@@ -15,7 +13,7 @@ pub const KIND: Kind = Kind {
     categories: &["drydock"],
     scope: Scope::Namespaced,
     description: "EvictionHook waits, calls the pod or runs a Job before a selected pod is evicted.",
-    faces: &[Face::stored(
+    versions: &[Version::stored(
         "v1alpha3",
         v1alpha3::spec_schema,
         v1alpha3::status_schema,

@@ -1,12 +1,10 @@
 //! EvictionInterceptor: registers an interceptor for all pods that match a rule, without editing the pods.
 
-pub mod v1alpha3;
+mod v1alpha3;
 
-pub use drydock_client::evictioninterceptor::*;
+use super::{Kind, Scope, Version};
 
-use super::{Face, Kind, Scope};
-
-/// The names, scope and faces of the kind.
+/// The names, scope and versions of the kind.
 pub const KIND: Kind = Kind {
     kind: "EvictionInterceptor",
     plural: "evictioninterceptors",
@@ -15,7 +13,7 @@ pub const KIND: Kind = Kind {
     categories: &["drydock"],
     scope: Scope::Cluster,
     description: "EvictionInterceptor registers an interceptor for all pods that match its rule.",
-    faces: &[Face::stored(
+    versions: &[Version::stored(
         "v1alpha3",
         v1alpha3::spec_schema,
         v1alpha3::status_schema,

@@ -1,15 +1,15 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::{EvictionInterceptor, EvictionInterceptorSpec, EvictionInterceptorStatus};
+use drydock_client::evictioninterceptor::{EvictionInterceptorSpec, EvictionInterceptorStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> serde_json::Value {
+pub(super) fn spec_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> serde_json::Value {
+pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorStatus>()
 }

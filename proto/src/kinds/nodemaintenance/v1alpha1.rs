@@ -1,18 +1,18 @@
 //! Version v1alpha1, as Kubernetes' KEP-4212 proposes it: a spec without the options of a drain, and a status without the
 //! drain of each node, counts of nodes, and blockers.
 
+use drydock_client::nodemaintenance::{DrainPlanEntry, NodeSelector, Stage, StageStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{DrainPlanEntry, NodeSelector, Stage, StageStatus};
 use crate::kinds::hidden::{hide, keep_hidden, members_mut};
-use crate::kinds::{Context, Conversion, ConversionError, Face};
+use crate::kinds::{Context, Conversion, ConversionError, Version};
 
 /// The version.
-pub const FACE: Face = Face {
-    version: "v1alpha1",
+pub(super) const VERSION: Version = Version {
+    name: "v1alpha1",
     alias: None,
     spec: spec_schema,
     status: status_schema,
@@ -88,13 +88,13 @@ pub struct DrainStatus {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+fn spec_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+fn status_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }
 

@@ -1,6 +1,6 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-use super::{NodeMaintenanceSpec, NodeMaintenanceStatus};
+use drydock_client::nodemaintenance::{NodeMaintenanceSpec, NodeMaintenanceStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]
@@ -10,6 +10,6 @@ pub fn spec_schema() -> serde_json::Value {
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> serde_json::Value {
+pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }

@@ -1,9 +1,7 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-use drydock_client::noderollout::Timeouts;
+use drydock_client::noderollout::{NodeRolloutSpec, NodeRolloutStatus, Timeouts};
 use serde_json::{Value, json};
-
-pub use super::{NodeRollout, NodeRolloutSpec, NodeRolloutStatus};
 
 /// The default of `spec.template.entryTimeoutSeconds`.
 pub const ENTRY_TIMEOUT_SECONDS: i32 = 30;
@@ -18,7 +16,7 @@ pub fn default_action() -> Value {
 
 /// The JSON schema of `spec`.
 #[must_use]
-pub fn spec_schema() -> Value {
+pub(super) fn spec_schema() -> Value {
     let mut schema = crate::schema::inlined::<NodeRolloutSpec>();
     let template = json!({
         "daemonSetPods": "Ignore",
@@ -50,7 +48,7 @@ pub fn spec_schema() -> Value {
 
 /// The JSON schema of `status`.
 #[must_use]
-pub fn status_schema() -> Value {
+pub(super) fn status_schema() -> Value {
     crate::schema::inlined::<NodeRolloutStatus>()
 }
 
