@@ -100,12 +100,7 @@ podAntiAffinity:
 nodeSelector: {{- toYaml (merge (dict) (last .) $platform) | nindent 2 }}
 {{- end }}
 
-{{/* The defaults of newer values are repeated here, since helm upgrade --reuse-values leaves them out. */}}
-{{- define "drydock.serverPort" }}{{ .Values.apiserver.port | default 8443 | int }}{{ end }}
-{{- define "drydock.controllerPort" }}{{ .Values.controller.port | default 10258 | int }}{{ end }}
-{{- define "drydock.standInPort" }}{{ .Values.installer.port | default (include "drydock.serverPort" .) | int }}{{ end }}
-{{- define "drydock.installerHealthPort" }}{{ .Values.installer.healthPort | default 8081 | int }}{{ end }}
-{{- define "drydock.hasStandIn" }}{{ if dig "standIn" true .Values.installer }}true{{ end }}{{ end }}
+{{- define "drydock.standInPort" }}{{ .Values.installer.port | default .Values.apiserver.port }}{{ end }}
 
 {{/* What all pod specs share. Takes a dict: root, component (its values), and the options stateless, onDrainedNodes (it must run
 when every node is under maintenance), avoidDrainedNodes (preferred or required) and onePerNode (its name). */}}
@@ -192,12 +187,12 @@ volumeClaimTemplates:
 {{- define "drydock.selfTestNamespace" -}}
 {{- $namespaces := list "default" "kube-public" "kube-node-lease" "kube-system" }}
 {{- range include "drydock.excludedNamespaces" . | fromJsonArray }}{{ $namespaces = without $namespaces . }}{{ end }}
-{{- if and $namespaces (dig "selfTest" true .Values.bridge) }}{{ first $namespaces }}{{ end }}
+{{- if and $namespaces .Values.bridge.selfTest }}{{ first $namespaces }}{{ end }}
 {{- end }}
 
 {{/* Not empty if the controller serves a webhook, for which it needs a Service and a serving certificate. */}}
 {{- define "drydock.webhooks" -}}
-{{ if or (include "drydock.bridge" .) (.Values.daemonSetGate).enabled (.Values.preemption).enabled }}true{{ end }}
+{{ if or (include "drydock.bridge" .) .Values.daemonSetGate.enabled .Values.preemption.enabled }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the server is the StatefulSet with a volume, and not the Deployment. */}}

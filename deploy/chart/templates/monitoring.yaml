@@ -54,7 +54,7 @@ spec:
       insecureSkipVerify: true
       {{- end }}
 {{- end }}
-{{- if include "drydock.hasStandIn" . }}
+{{- if .Values.installer.standIn }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

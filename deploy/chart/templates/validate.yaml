@@ -20,10 +20,10 @@
 {{- else if gt (int .Values.apiserver.replicas) 1 }}
   {{- fail "apiserver.replicas above 1 needs storage.backend=etcd: only one process can open the embedded store" }}
 {{- end }}
-{{- /* Ignoring it would change the bridge's mode without notice. */}}
+{{- /* Ignoring it would change the bridge's mode without notice. It is among the defaults of 0.11.0, so this also stops --reuse-values. */}}
 {{- if not (kindIs "invalid" .Values.bridge.enabled) }}
   {{- $instead := ternary "Its true is bridge.mode=all" "The bridge is on unless you set bridge.mode=off" (eq (toString .Values.bridge.enabled) "true") }}
-  {{- fail (printf "bridge.enabled is not a value of this chart: remove it from your values, or pass --set bridge.enabled=null. %s. If you passed --reuse-values, pass --reset-then-reuse-values instead, which applies this chart's defaults" $instead) }}
+  {{- fail (printf "bridge.enabled is not a value of this chart. If you passed --reuse-values, pass --reset-then-reuse-values instead, which applies this chart's defaults. If you have set bridge.enabled yourself, remove it from your values, or add --set bridge.enabled=null. %s" $instead) }}
 {{- end }}
 {{- if and .Values.bridge.deadline (ne .Values.bridge.deadline "auto") (not (include "drydock.bridge" .)) }}
   {{- fail "bridge.deadline needs the bridge: set bridge.mode=drains, or empty bridge.deadline to turn the bridge off" }}
@@ -38,9 +38,9 @@
     {{- fail "set cidrs, konnectivity or cilium in networkPolicy.controlPlane: otherwise kube-apiserver cannot reach Drydock" }}
   {{- end }}
 {{- end }}
-{{- $ports := dict "apiserver.port" (include "drydock.serverPort" .) "controller.port" (include "drydock.controllerPort" .) }}
-{{- $_ := set $ports "installer.healthPort" (include "drydock.installerHealthPort" .) }}
-{{- if include "drydock.hasStandIn" . }}
+{{- $ports := dict "apiserver.port" (toString .Values.apiserver.port) "controller.port" (toString .Values.controller.port) }}
+{{- $_ := set $ports "installer.healthPort" (toString .Values.installer.healthPort) }}
+{{- if .Values.installer.standIn }}
   {{- $_ := set $ports "installer.port" (include "drydock.standInPort" .) }}
   {{- if eq (get $ports "installer.port") (get $ports "installer.healthPort") }}
     {{- fail "installer.port, which defaults to apiserver.port, and installer.healthPort must differ" }}

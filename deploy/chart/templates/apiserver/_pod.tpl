@@ -73,7 +73,7 @@ spec:
     args:
     - serve
     - --bind-address=0.0.0.0
-    - --secure-port={{ include "drydock.serverPort" . }}
+    - --secure-port={{ .Values.apiserver.port }}
     - --tls-cert-file=/etc/drydock/serving/tls.crt
     - --tls-private-key-file=/etc/drydock/serving/tls.key
     {{- if $etcd }}
@@ -101,7 +101,7 @@ spec:
     - name: NODE_NAME
       valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
     ports:
-    - {name: https, containerPort: {{ include "drydock.serverPort" . }}}
+    - {name: https, containerPort: {{ .Values.apiserver.port }}}
     # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
     # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
     startupProbe:

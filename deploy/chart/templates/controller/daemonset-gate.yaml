@@ -1,4 +1,4 @@
-{{- if (.Values.daemonSetGate).enabled }}
+{{- if .Values.daemonSetGate.enabled }}
 # Lets the controller remove the scheduling gate from DaemonSet pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

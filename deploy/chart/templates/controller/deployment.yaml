@@ -2,7 +2,7 @@
 #
 # It reaches drydock-apiserver by its Service and not through the aggregator, which would cost kube-apiserver as much again
 # as the evictions. To go through the aggregator, leave out --apiserver-kubeconfig.
-{{- $prometheus := dig "rollouts" "prometheus" dict .Values.AsMap | default dict }}
+{{- $prometheus := .Values.rollouts.prometheus }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -77,7 +77,7 @@ spec:
     spec:
       serviceAccountName: drydock-controller
       terminationGracePeriodSeconds: 30
-      {{- include "drydock.pod" (dict "root" . "component" .Values.controller "stateless" true "onDrainedNodes" true "avoidDrainedNodes" (.Values.controller.avoidDrainedNodes | default "required")) | nindent 6 }}
+      {{- include "drydock.pod" (dict "root" . "component" .Values.controller "stateless" true "onDrainedNodes" true "avoidDrainedNodes" .Values.controller.avoidDrainedNodes) | nindent 6 }}
       # Replicas on the same node would fail together. With a smaller maxSkew, spreading would outweigh the node affinity.
       topologySpreadConstraints:
       - maxSkew: 3
@@ -94,7 +94,7 @@ spec:
         - --leader-elect-resource-namespace={{ .Release.Namespace }}
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
-        - --secure-port={{ include "drydock.controllerPort" . }}
+        - --secure-port={{ .Values.controller.port }}
         {{- $surge := .Values.surge.mode | default "off" }}
         {{- if ne $surge "annotated" }}
         - --surge={{ $surge }}
@@ -108,7 +108,7 @@ spec:
         {{- with .Values.surge.maxSurge }}
         - --max-surge={{ . }}
         {{- end }}
-        {{- if (.Values.balance).enabled }}
+        {{- if .Values.balance.enabled }}
         - --balance
         {{- end }}
         {{- with .Values.noticeTaints }}
@@ -131,10 +131,10 @@ spec:
         - {{ join "," . | print "--eviction-bridge-unprotected-managers=" | quote }}
         {{- end }}
         {{- end }}
-        {{- if (.Values.daemonSetGate).enabled }}
+        {{- if .Values.daemonSetGate.enabled }}
         - --daemonset-gate
         {{- end }}
-        {{- if (.Values.preemption).enabled }}
+        {{- if .Values.preemption.enabled }}
         - --preemption-bridge
         {{- end }}
         {{- if include "drydock.webhooks" . }}
@@ -150,7 +150,7 @@ spec:
         - {{ printf "--prometheus-freshness=%s=%s" $name . | quote }}
         {{- end }}
         {{- end }}
-        {{- if and $prometheus.sources (hasKey $prometheus "warmUpSeconds") }}
+        {{- if $prometheus.sources }}
         - --prometheus-warm-up={{ int $prometheus.warmUpSeconds }}s
         {{- end }}
         {{- with .Values.controller.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
@@ -159,7 +159,7 @@ spec:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         ports:
-        - {name: https, containerPort: {{ include "drydock.controllerPort" . }}}
+        - {name: https, containerPort: {{ .Values.controller.port }}}
         {{- if include "drydock.webhooks" . }}
         # The webhooks fail open, so a pod serves until it is out of its Service. Not 5 s, which is when drainers retry.
         lifecycle:

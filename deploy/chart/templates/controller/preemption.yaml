@@ -1,4 +1,4 @@
-{{- if (.Values.preemption).enabled }}
+{{- if .Values.preemption.enabled }}
 # Lets the controller read how long a preemptor waits, and keep the condition DisruptionTarget of its victims.
 # The policy in ../surge/unready.yaml limits the latter.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -53,7 +53,7 @@ webhooks:
     - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, {{ .Release.Namespace | quote }}]}
   matchConditions:
   - name: by-a-scheduler
-    expression: {{ printf "request.userInfo.username in %s" (.Values.preemption.schedulers | default (list "system:kube-scheduler") | toJson) | quote }}
+    expression: {{ printf "request.userInfo.username in %s" (toJson .Values.preemption.schedulers) | quote }}
   - name: not-terminating
     expression: "!has(oldObject.metadata.deletionTimestamp)"
   failurePolicy: Ignore

@@ -1,5 +1,5 @@
 {{- /* GKE rejects FlowSchemas for the levels that it calls critical, which could fail the install. EKS rejects the level exempt. */}}
-{{- if and (dig "flowSchema" true .Values.AsMap) (not (.Capabilities.APIVersions.Has "networking.gke.io/v1")) }}
+{{- if and .Values.flowSchema (not (.Capabilities.APIVersions.Has "networking.gke.io/v1")) }}
 # A proxied request holds a seat at kube-apiserver while drydock-apiserver makes the calls below for it. If the requests shared a
 # priority level with those calls, a burst would take every seat, and then wait for calls that get none.
 apiVersion: flowcontrol.apiserver.k8s.io/v1

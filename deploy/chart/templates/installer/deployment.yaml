@@ -8,7 +8,7 @@ metadata:
   labels: {{ include "drydock.labels" (list . "drydock-installer") }}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false", downscaler/exclude: "true"}
 spec:
-  replicas: {{ dig "replicas" 2 .Values.installer }}
+  replicas: {{ .Values.installer.replicas }}
   {{- if .Values.installer.hostNetwork }}
   strategy:
     # An additional pod would need a further node on which the ports are free.
@@ -52,17 +52,17 @@ spec:
         - --etcd-members={{ .Values.etcd.members }}
         {{- end }}
         - --owner-cluster-role=drydock-installer
-        {{- if include "drydock.hasStandIn" . }}
+        {{- if .Values.installer.standIn }}
         - --stand-in-port={{ include "drydock.standInPort" . }}
         {{- end }}
-        - --health-port={{ include "drydock.installerHealthPort" . }}
+        - --health-port={{ .Values.installer.healthPort }}
         {{- with .Values.installer.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
         env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         ports:
-        - {name: health, containerPort: {{ include "drydock.installerHealthPort" . }}}
-        {{- if include "drydock.hasStandIn" . }}
+        - {name: health, containerPort: {{ .Values.installer.healthPort }}}
+        {{- if .Values.installer.standIn }}
         - {name: stand-in, containerPort: {{ include "drydock.standInPort" . }}}
         {{- end }}
         livenessProbe:

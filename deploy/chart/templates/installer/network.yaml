@@ -1,6 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
 {{- $port := include "drydock.standInPort" . }}
-{{- $hasStandIn := include "drydock.hasStandIn" . }}
+{{- $hasStandIn := .Values.installer.standIn }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -18,7 +18,7 @@ spec:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: {{ .Values.monitoring.namespace | quote }}}
     ports:
-    - {protocol: TCP, port: {{ include "drydock.installerHealthPort" . }}}
+    - {protocol: TCP, port: {{ .Values.installer.healthPort }}}
   egress:
   {{- include "drydock.toControlPlane" . }}
 {{- if $hasStandIn }}{{ include "drydock.ciliumFromControlPlane" (list . "drydock-installer" $port) }}{{ end }}

@@ -1,4 +1,4 @@
-{{- if include "drydock.hasStandIn" . }}
+{{- if .Values.installer.standIn }}
 # While no server is available, the installers point the APIServices at this Service, so that namespaces can be deleted.
 apiVersion: v1
 kind: Service

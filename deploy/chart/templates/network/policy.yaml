@@ -1,6 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
-{{- $server := include "drydock.serverPort" . }}
-{{- $controller := include "drydock.controllerPort" . }}
+{{- $server := .Values.apiserver.port }}
+{{- $controller := .Values.controller.port }}
 # Optional: who may reach Drydock's pods, and what they may reach. Needs a network plugin that enforces policies.
 #
 # Any ipBlock below must be the addresses of your control plane as pods see them: see "NetworkPolicy" in docs/install/helm.md.

@@ -1,4 +1,4 @@
-{{- if (.Values.nodeAgent).enabled }}
+{{- if .Values.nodeAgent.enabled }}
 {{- $agent := .Values.nodeAgent }}
 {{- $usesBus := or $agent.shutdown.enabled $agent.reboot.enabled }}
 {{- if $agent.createNamespace }}
@@ -30,7 +30,7 @@ spec:
       priorityClassName: {{ quote $agent.priorityClassName }}
       enableServiceLinks: false
       {{- include "drydock.nodeSelector" (list . $agent.nodeSelector) | nindent 6 }}
-      {{- /* Fargate and virtual-kubelet nodes run no DaemonSet pod. The default is here, so that --reuse-values gets it too. */}}
+      {{- /* Fargate and virtual-kubelet nodes run no DaemonSet pod. */}}
       {{- $fargate := dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate") }}
       {{- $virtual := dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet") }}
       {{- $required := dict "nodeSelectorTerms" (list (dict "matchExpressions" (list $fargate $virtual))) }}

@@ -1,3 +1,3 @@
-{{- if and (.Values.nodeAgent).enabled .Values.networkPolicy.enabled }}
+{{- if and .Values.nodeAgent.enabled .Values.networkPolicy.enabled }}
 {{ include "drydock.clientPolicy" (list . .Values.nodeAgent.namespace "drydock-node-agent") }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if (.Values.nodeAgent).enabled }}
+{{- if .Values.nodeAgent.enabled }}
 # RBAC cannot limit an agent to its own Node, nor to a part of it. Independent of admissionPolicies.enabled.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -1,4 +1,4 @@
-{{- if (.Values.nodeAgent).enabled }}
+{{- if .Values.nodeAgent.enabled }}
 {{- $agent := .Values.nodeAgent }}
 apiVersion: v1
 kind: ServiceAccount

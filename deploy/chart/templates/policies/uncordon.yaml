@@ -1,4 +1,4 @@
-{{- if (.Values.admissionPolicies).enabled }}
+{{- if .Values.admissionPolicies.enabled }}
 # Warns whoever uncordons a node that Drydock will cordon again.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -338,7 +338,7 @@ rules:
   resources: [configmaps]
   resourceNames: [change-freeze]
   verbs: [list]
-{{- range (.Values.rollouts).gateRules }}
+{{- range .Values.rollouts.gateRules }}
 - {{ merge (dict "verbs" (list "list")) . | toJson }}
 {{- end }}
 ---
@@ -385,7 +385,7 @@ rules:
 - apiGroups: [""]
   resources: [events]
   verbs: [list]
-{{- range (.Values.rollouts).jobNamespaces }}
+{{- range .Values.rollouts.jobNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -29,7 +29,7 @@ subjects:
 # OpenShift's default constraint accepts only the user IDs of the namespace's range. A fixed ID keeps the store readable
 # when its volume moves to another namespace or cluster.
 {{ include "drydock.useConstraint" (list .Release.Namespace "nonroot-v2" $accounts) }}
-{{- if (.Values.nodeAgent).enabled }}
+{{- if .Values.nodeAgent.enabled }}
 ---
 # The agent mounts host paths.
 {{ include "drydock.useConstraint" (list .Values.nodeAgent.namespace "privileged" (list "drydock-node-agent")) }}

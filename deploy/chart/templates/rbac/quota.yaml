@@ -1,9 +1,9 @@
 {{- $classes := dict .Release.Namespace .Values.priorityClassName }}
-{{- if (.Values.nodeAgent).enabled }}
+{{- if .Values.nodeAgent.enabled }}
 {{- $_ := set $classes .Values.nodeAgent.namespace .Values.nodeAgent.priorityClassName }}
 {{- end }}
 {{- range $namespace, $class := $classes }}
-{{- if and (hasPrefix "system-" $class) (dig "priorityClassQuota" true $.Values.AsMap) }}
+{{- if and (hasPrefix "system-" $class) $.Values.priorityClassQuota }}
 ---
 # GKE admits a pod of a system priority class only if a quota covers it. This one is a permission, not a limit.
 apiVersion: v1

@@ -1,5 +1,5 @@
-{{- $unready := (.Values.surge).unreadyDelaySeconds }}
-{{- $preempts := (.Values.preemption).enabled }}
+{{- $unready := .Values.surge.unreadyDelaySeconds }}
+{{- $preempts := .Values.preemption.enabled }}
 {{- if $unready }}
 # Lets the controller take a surged pod out of its Services before the eviction. It also sets DisruptionTarget on a pod that it
 # deletes after its hook.

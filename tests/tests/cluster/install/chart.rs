@@ -35,7 +35,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{bridge: {mode: off, deadline: auto, unprotectedManagers: [a]}}", &[], &["- --eviction-bridge", "unprotected-managers"]),
     ("{monitoring: {enabled: true, tokenSecret: null}}", &["bearerTokenFile", "prometheus-k8s"], &["drydock-metrics-token"]),
-    ("{bridge: {mode: drains, selfTest: null}}", &["self-test-namespace=default\n"], &[]),
+    ("{bridge: {mode: drains}}", &["self-test-namespace=default\n"], &[]),
     ("{bridge: {mode: drains, selfTest: false}}", &["- --eviction-bridge\n"], &["self-test-namespace"]),
     ("{bridge: {mode: drains, excludedNamespaces: [default]}}", &["self-test-namespace=kube-public\n"], &[]),
     ("{bridge: {mode: all, excludedNamespaces: [default, kube-public, kube-node-lease, kube-system]}}", &[], &["self-test-namespace"]),
@@ -96,17 +96,15 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["runbook_url: https://example.com/alerts#drydockserverdown"],
         &["runbook_url: docs/"],
     ),
-    // As after --reuse-values from a release without the stand-in.
     (
-        "{installer: {replicas: null, standIn: null, healthPort: null, hostNetwork: null}, apiserver: {port: 7443},
-          networkPolicy: {enabled: true, controlPlane: {cilium: true}}}",
+        "{apiserver: {port: 7443}, networkPolicy: {enabled: true, controlPlane: {cilium: true}}}",
         &["name: drydock-stand-in", "--stand-in-port=7443", "--health-port=8081", "CiliumNetworkPolicy\nmetadata:\n  name: drydock-installer"],
         &[],
     ),
     ("{installer: {standIn: false}, monitoring: {enabled: true}}", &[], &["name: drydock-stand-in", "--stand-in-port"]),
-    ("{flowSchema: null}", &["kind: FlowSchema", "kind: PriorityLevelConfiguration"], &[]),
+    ("{flowSchema: true}", &["kind: FlowSchema", "kind: PriorityLevelConfiguration"], &[]),
     ("{flowSchema: false}", &[], &["flowcontrol.apiserver.k8s.io"]),
-    ("{nodeAgent: null}", &[], &["hostPath"]),
+    ("{nodeAgent: {enabled: false}}", &[], &["hostPath"]),
     (
         "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}, affinity: null}}",
         &["key: eks.amazonaws.com/compute-type", "- fargate", "- virtual-kubelet"],
@@ -134,13 +132,13 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
         &["- --daemonset-gate", "Ready to False"],
     ),
-    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["WebhookConfiguration"]),
+    ("{preemption: {enabled: false}, daemonSetGate: {enabled: false}, bridge: {mode: off}}", &[], &["WebhookConfiguration"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}}", &["bytes-limit=768Mi"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}, apiserver: {extraArgs: [--storage-object-bytes-limit=1Mi]}}", &["bytes-limit=1Mi"], &["768Mi"]),
     ("{surge: {argoRollouts: false}}", &[], &["- --surge-argo-rollouts"]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
-    ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),
+    ("{balance: {enabled: false}, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),
     ("{admissionPolicies: {enabled: false}, surge: {unreadyDelaySeconds: 0}}", &[], &["drydock-interceptor-annotations", "drydock-uncordon"]),
     ("{admissionPolicies: {denyFaultyAnnotations: true, allowedReservedNames: [mine.k8s.io]}}", &["[Deny]", "[Warn]", "mine.k8s.io"], &[]),
     (
@@ -192,6 +190,7 @@ const BAD_VALUES: &[(&str, &str)] = &[
     ("bridge.mode=null", "mode"),
     ("bridge.enabled=true", "bridge.mode=all"),
     ("bridge.enabled=false", "bridge.mode=off"),
+    ("bridge.enabled=false", "--reset-then-reuse-values"),
     ("bridge.excludedNamespaces={Kube_System}", "excludedNamespaces"),
     ("bridge.unprotectedManagers={a\\,b}", "unprotectedManagers"),
     ("image.digests.controller=abc", "digests"),
@@ -228,6 +227,13 @@ const BAD_VALUES: &[(&str, &str)] = &[
         "apiserver.port and installer.port",
     ),
     ("installer.port=8081", "installer.healthPort"),
+    // Without the schema, each of these would render, and turn something off.
+    ("bridge.selfTest=null", "selfTest"),
+    ("installer.standIn=null", "standIn"),
+    ("controller.avoidDrainedNodes=null", "avoidDrainedNodes"),
+    ("rollouts.prometheus.warmUpSeconds=null", "warmUpSeconds"),
+    ("flowSchema=null", "flowSchema"),
+    ("priorityClassQuota=null", "priorityClassQuota"),
 ];
 
 pub(super) async fn shell(plane: &ControlPlane) -> Result<Shell> {
