@@ -14,7 +14,8 @@ migration_log() { system logs drydock-apiserver-0 -c migrate "$@"; }
 release_revision() { helm history drydock -n drydock-system -o json | jq 'last.revision'; }
 servers() { system get deployments,statefulsets -l app.kubernetes.io/name=drydock-apiserver -o 'jsonpath={.items[*].kind}'; }
 store_status() { { kubectl drydock doctor -o json || true; } | jq -r '.findings[] | select(.check == "Store").status'; }
-apply_values() { show helm upgrade drydock "${CHART:-deploy/chart}" -n drydock-system -f "$CLUSTER/$1.yaml"; }
+# The file replaces all values, as in a sync from Git.
+apply_values() { show helm upgrade drydock "${CHART:-deploy/chart}" -n drydock-system --reset-values -f "$CLUSTER/$1.yaml"; }
 old_values_are_rejected() { mentions 'objects are in etcd' fails apply_values old; }
 go_back_to() { paste_block stop; REVISION=$1 paste_block rollback; }
 

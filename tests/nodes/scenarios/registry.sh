@@ -44,7 +44,7 @@ kubectl uncordon n1
 nodes_are_in_service
 
 step "With the registry's chart and without the bridge, doctor says how to turn the bridge on"
-show helm upgrade drydock oci://127.0.0.1:5000/team/drydock --version "$version" --plain-http -n drydock-system --wait --set bridge.mode=off
+show helm upgrade drydock oci://127.0.0.1:5000/team/drydock --version "$version" --plain-http -n drydock-system --reset-then-reuse-values --wait --set bridge.mode=off
 kubectl label node n1 kubernetes.azure.com/cluster=any
 eventually 90 mentions platforms-aks.yaml helm_command upgrade kubectl drydock doctor
 upgrade=$(helm_command upgrade kubectl drydock doctor)

@@ -46,7 +46,7 @@ eventually 60 prints "opted plain" surged_apps
 
 step "Opt in, and upgrade; the old chart's defaults are rejected"
 opt_in opted
-mentions bridge.enabled fails helm upgrade drydock deploy/chart -n drydock-system --reuse-values
+mentions 'pass --reset-then-reuse-values instead' fails helm upgrade drydock deploy/chart -n drydock-system --reuse-values
 unprotected_during upgrade_drydock --set image.tag=
 eventually 120 runs_no_released_image
 kubectl_drain n1 --timeout 10m &>"$CLUSTER/drain.log" &

@@ -587,7 +587,7 @@ async fn helm_installs_upgrades_and_uninstalls_both_layouts_on_three_nodes() -> 
     ensure!(refusal.contains("objects are in etcd"), "{refusal}");
     shell
         .run(
-            "helm upgrade drydock deploy/chart -n drydock-system --reuse-values --set image.tag=next,etcd.image=etcd:next --wait
+            "helm upgrade drydock deploy/chart -n drydock-system --reset-then-reuse-values --set image.tag=next,etcd.image=etcd:next --wait
              kubectl cordon node-a node-b node-c",
         )
         .await?;

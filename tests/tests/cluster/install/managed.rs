@@ -358,7 +358,7 @@ async fn an_unused_claim_for_backups_stays_in_the_release_with_its_class() -> Re
              helm rollback drydock 1
              helm upgrade drydock deploy/chart --reset-values
              kubectl delete pvc drydock-backups --wait=false
-             helm upgrade drydock deploy/chart
+             helm upgrade drydock deploy/chart --reset-then-reuse-values
              [[ $(helm get manifest drydock) != *drydock-backups* ]]
              helm uninstall drydock --no-hooks --wait
              kubectl delete pvc drydock-backups --ignore-not-found"

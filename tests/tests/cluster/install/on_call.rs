@@ -77,7 +77,7 @@ async fn the_rescue_pods_start_with_their_claims_in_a_restricted_namespace() -> 
     let member = volume("data-drydock-etcd-0", "ReadWriteOnce");
     plane.admin().apply(&member.to_string()).await?;
     shell
-        .run("helm upgrade drydock deploy/chart -n drydock-system --wait --set storage.backend=etcd,etcd.members=1,apiserver.replicas=2")
+        .run("helm upgrade drydock deploy/chart -n drydock-system --reset-then-reuse-values --wait --set storage.backend=etcd,etcd.members=1,apiserver.replicas=2")
         .await?;
     shell.run(&block("stop-etcd")?).await?;
     shell.run(&format!("{rescue}rescue drydock-etcd 0")).await?;

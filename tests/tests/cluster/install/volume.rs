@@ -5,8 +5,7 @@ use anyhow::{Result, ensure};
 use crate::install::chart::shell;
 use crate::install::pages::{bare_cluster, volume};
 
-const HELM: &str =
-    "helm upgrade --install drydock deploy/chart -n drydock-system --create-namespace --no-hooks";
+const HELM: &str = "helm upgrade --install drydock deploy/chart -n drydock-system --create-namespace --reset-then-reuse-values --no-hooks";
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
