@@ -1,6 +1,7 @@
 version: 2
 updates:
 # Rust's version stays that of rust-toolchain.toml. CI builds with it, and so fails an update that needs a newer one.
+# Announce a new major version of kube, k8s-openapi or jiff in the changelog: the programs that use drydock-client must follow it.
 - package-ecosystem: cargo
   # The fuzz targets have a lock file of their own, which must match the workspace's manifests.
   directories: [/, /tests/fuzz]
