@@ -380,7 +380,7 @@ impl Session {
         self.post::<K>(object, "").await
     }
 
-    /// Creates a cluster-scoped object only if the server knows every field; [`Error::UnknownField`] otherwise.
+    /// Creates a cluster-scoped object only if the server knows every field; [`Error::Refused`] otherwise.
     pub(crate) async fn create_strictly<K: ApiKind>(&self, object: &Value) -> Result<Value, Error> {
         self.post::<K>(object, "&fieldValidation=Strict").await
     }
@@ -660,7 +660,7 @@ mod tests {
             .create_strictly::<NodeMaintenance>(&object)
             .await
             .unwrap_err();
-        assert!(matches!(error, Error::UnknownField(_)), "{error}");
+        assert!(error.to_string().contains("spec.podSelector"), "{error}");
         assert_eq!(error.exit_status(), ExitStatus::Refused);
         assert!(seen.lock().unwrap()[0].ends_with("&fieldValidation=Strict"));
     }

@@ -148,11 +148,6 @@ pub enum Error {
     /// The server has rejected the write as invalid, or the plugin itself has refused the change.
     #[error("{0}")]
     Refused(String),
-    /// Drydock's server is too old to know a field of the object that the plugin sent.
-    #[error(
-        "this cluster's Drydock is too old for these options. Upgrade it: see docs/install/upgrade.md ({0})"
-    )]
-    UnknownField(String),
     /// The object exists already, or has changed.
     #[error("{0}")]
     Conflict(String),
@@ -234,9 +229,7 @@ impl Error {
             | Self::NoLongerServed { .. }
             | Self::Undecodable
             | Self::IncompleteDump(_) => ExitStatus::Forbidden,
-            Self::Refused(_) | Self::UnknownField(_) | Self::Several(_) | Self::Conflict(_) => {
-                ExitStatus::Refused
-            }
+            Self::Refused(_) | Self::Several(_) | Self::Conflict(_) => ExitStatus::Refused,
             Self::TimedOut(_) => ExitStatus::TimedOut,
             Self::Ended(_) => ExitStatus::Ended,
             Self::Blocked | Self::Protected(_) => ExitStatus::Blocked,
@@ -333,15 +326,12 @@ impl Error {
             401 | 404 | 409 | 503 if is_webhook_denial(status) => Self::Refused(message),
             404 if is_ours && !names_an_object(status) => Self::NotInstalled,
             // Replace the stand-in's message, whose advice is meant for other clients.
-            503 if is_ours && has_cause(status, stand_in::CAUSE, stand_in::MESSAGE) => Self::of_stand_in(),
+            503 if is_ours && has_cause(status, stand_in::CAUSE) => Self::of_stand_in(),
             503 if is_ours => Self::NotAvailable(message),
             404 => Self::NotFound(message),
             401 => Self::Unauthorized(message),
             403 => Self::Forbidden(message),
             409 => Self::Conflict(message),
-            // Match the text, because this error has kube-apiserver's wording and no machine-readable cause. The plugin sends
-            // only valid fields, so the server must be older than the plugin.
-            422 | 400 if is_ours && message.contains("unknown field \"") => Self::UnknownField(message),
             422 | 400 => Self::Refused(message),
             code => Self::Response { code, message: text },
         }
@@ -370,11 +360,9 @@ pub(crate) fn names_an_object(status: &Status) -> bool {
     status.details.iter().any(|details| !details.name.is_empty())
 }
 
-/// Whether a response has this status cause, or its message contains `older_message`. Drydock 0.2 sends only that message,
-/// without the cause.
-fn has_cause(status: &Status, cause: &str, older_message: &str) -> bool {
+fn has_cause(status: &Status, cause: &str) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    causes.any(|one| one.reason == cause) || status.message.contains(older_message)
+    causes.any(|one| one.reason == cause)
 }
 
 impl From<drydock_client::Error> for Error {
@@ -424,7 +412,7 @@ mod tests {
         };
         let prod = SameCluster::of_context("prod");
         for error in [
-            response(503, stand_in::MESSAGE),
+            Error::of_stand_in(),
             response(503, "service unavailable"),
             response(404, "404 page not found"),
             Error::NoResponse(30),

@@ -16,7 +16,7 @@ pub const SERVER_SERVICE: &str = "drydock-apiserver";
 pub const VERB: &str = "deletecollection";
 /// The reason in `details.causes` of the error with which the stand-in answers requests for objects.
 pub const CAUSE: &str = "DrydockStandIn";
-/// The message of the stand-in's error. In release 0.2 that error lacks `CAUSE`, so the kubectl plugin also looks for this text.
+/// The message of the stand-in's error.
 pub const MESSAGE: &str = "Drydock's server is unavailable, and a stand-in answers so that namespaces can be deleted. \
     Find the cause: kubectl drydock doctor";
 

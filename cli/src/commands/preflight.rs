@@ -124,8 +124,8 @@ fn as_kubectl(facts: &ClusterFacts, allows_daemon_sets: bool, now: Timestamp, fi
 fn blocks(checked: &PreflightResult) -> Result<bool, Error> {
     let blocks = checked.count(Severity::Blocks) > 0;
     if !blocks && checked.unread.has(UnreadResource::Budgets) {
-        let message = "preflight needs permission to list poddisruptionbudgets, which drydock-node-operator grants. \
-             On an older installation, apply deploy/rbac/people.yaml again";
+        let message =
+            "preflight needs permission to list poddisruptionbudgets, which drydock-node-operator grants";
         return Err(Error::Forbidden(message.to_owned()));
     }
     Ok(blocks)

@@ -40,7 +40,7 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the controller's history recorder to catch up. With the default timing of leader election, this is longer
 /// than a change of leader takes.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to wait for a recorder that publishes no watermark, because it belongs to release 0.4 or has no Lease.
+/// How long to wait for a recorder that publishes no watermark, because it has no Lease.
 const USUAL_LAG: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -253,16 +253,9 @@ async fn read_in(
     Ok((reading, watermark.is_some()))
 }
 
-/// The watermark that the Lease's holder has published. While the Lease has no holder, the previous holder's watermark counts.
+/// The last watermark that any holder of the Lease has published.
 fn watermark(lease: &Lease) -> Option<Watermark> {
-    let watermark: Watermark = serde_json::from_str(lease.annotations().get(WATERMARK_ANNOTATION)?).ok()?;
-    let holder = lease
-        .spec
-        .as_ref()?
-        .holder_identity
-        .as_deref()
-        .unwrap_or_default();
-    (holder.is_empty() || holder == watermark.holder).then_some(watermark)
+    serde_json::from_str(lease.annotations().get(WATERMARK_ANNOTATION)?).ok()
 }
 
 /// The history's record that Drydock's server has lost hooks or interceptors. `None` if the history records no such loss, or
@@ -301,12 +294,12 @@ async fn why_missing(session: &Session, namespace: &str) -> String {
     let remedy = format!(
         "The controller has no permission to create it. Apply the chart or the manifests again, or run: {create}"
     );
-    if matches!(session.find::<Lease>(Some(namespace), LEASE).await, Ok(Some(_))) {
+    if matches!(session.find::<Lease>(Some(namespace), LEASE).await, Ok(Some(_)))
+        || matches!(installation::service(session).await, Ok(Some(_)))
+    {
         format!("It was deleted. {remedy}")
-    } else if matches!(installation::service(session).await, Ok(Some(_))) {
-        format!("It was deleted, or Drydock is older than 0.4. {remedy}")
     } else {
-        "Drydock is not installed there, or is older than 0.4".to_owned()
+        "Drydock is not installed there".to_owned()
     }
 }
 
@@ -424,7 +417,7 @@ mod tests {
             (|read| Some(("6", read)), false, -30),
             // The watermark disappears after two reads, as when the Lease can no longer be read.
             (|read| (read < 2).then_some(("7", -1)), false, -30),
-            // A recorder of release 0.4 publishes no watermark.
+            // A recorder without leader election publishes no watermark.
             (|_| None, true, -30),
         ];
         for (watermark, is_complete, until) in cases {
@@ -437,12 +430,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_watermark_that_an_older_release_has_inherited_is_not_waited_for() {
-        for (holder, is_complete) in [("of-release-0.4", true), ("", false)] {
+    async fn a_new_recorder_is_waited_for_like_its_predecessor() {
+        for holder in ["b", ""] {
             let report = current(&cluster(true, holder, |_| Some(("6", -99))))
                 .await
                 .unwrap();
-            assert_eq!(report["isComplete"], is_complete, "{holder}");
+            assert_eq!(report["isComplete"], false, "{holder}");
         }
     }
 

@@ -23,8 +23,7 @@ pub const WATERMARK_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/reco
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Watermark {
-    /// The Lease holder that set this watermark. The current holder may be another one, because a controller of release 0.4 takes
-    /// the Lease without updating the annotation.
+    /// The Lease holder that set this watermark. The plugin of 0.11.0, which is upgraded last, requires this field.
     pub holder: String,
     /// The resource version of the `ConfigMap`.
     pub resource_version: String,

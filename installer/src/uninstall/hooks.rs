@@ -23,7 +23,7 @@ fn is_handed_over(slot: &Slot) -> bool {
 
 /// Cancels the evictions, and waits until the controller has told the pods. It never fails an uninstall.
 pub(super) async fn take_back(host: &Host) {
-    // A server that is down, an older server and older roles all leave nothing to wait for.
+    // A server that is down leaves nothing to wait for.
     let Ok(calling) = host::list(&host.all(), |hook: EvictionHook| {
         let may_call = hook.spec.http.is_some() || hooks::slots(&hook).iter().any(is_handed_over);
         may_call.then_some(())

@@ -33,7 +33,7 @@ pub(super) async fn delete(host: &Host) -> Result<(), Error> {
     host::delete_with(&host.own::<Lease>(), CONTROLLER, &DeleteParams::default()).await
 }
 
-/// Deletes the Lease of the controller that writes the history. Nothing depends on that, and older roles forbid it.
+/// Deletes the Lease of the controller that writes the history. Nothing depends on that, so a failure is only logged.
 pub(super) async fn delete_recorders(host: &Host) {
     let name = drydock_drain::history::LEASE;
     if let Err(error) = host::delete_with(&host.own::<Lease>(), name, &DeleteParams::default()).await {

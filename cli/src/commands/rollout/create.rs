@@ -12,8 +12,7 @@ use crate::terminal::note;
 
 const FLAG: &str = "--exclude-from-load-balancers";
 
-/// Creates the rollout with strict field validation. An older server would otherwise drop the fields that it does not know, such
-/// as `spec.trigger`, and store a rollout that does not do what the user asked for.
+/// Creates the rollout with strict field validation, so that it is never stored without a field that the user asked for.
 pub(super) async fn create(session: &Session, name: &str, mut spec: NodeRolloutSpec) -> Result<Value, Error> {
     set_guards(&mut spec);
     let is_default = spec.load_balancers.is_none() && reboots(&spec.action);
@@ -143,7 +142,7 @@ mod tests {
             json!({"template": {"busyPodTimeoutSeconds": 5}}),
         ] {
             let error = create(&old, "r", spec(&changes)).await.unwrap_err();
-            assert!(matches!(error, Error::UnknownField(_)), "{changes}: {error}");
+            assert!(matches!(error, Error::Refused(_)), "{changes}: {error}");
         }
     }
 }
