@@ -12,7 +12,7 @@ pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
 /// The reason in `details.causes` of the 404 with which the bridge answers the probe. It distinguishes that response from
 /// kube-apiserver's own 404 for the missing pod.
 pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
-/// The message of the bridge's response to the probe. The bridge of release 0.2 sends only this message, without the cause.
+/// The message of the bridge's response to the probe.
 ///
 /// The bridge also returns the message as an admission warning, which another webhook's denial cannot hide. If the probe comes
 /// from Drydock's own user, the bridge returns only the warning, and allows the dry run.

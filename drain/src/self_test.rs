@@ -54,10 +54,9 @@ impl ProbeResult {
         let message = text("/message").map_or_else(|| String::from_utf8_lossy(body), Into::into);
         let causes = status.pointer("/details/causes").and_then(Value::as_array);
         let mut reasons = causes.into_iter().flatten().filter_map(|one| one.get("reason"));
-        // Also accept the bridge's 404 without a warning, which is how a replica of an older release replies.
+        // The cause counts too, because kube-apiserver drops warnings beyond a total size.
         if warnings.into_iter().any(|one| one.contains(BRIDGE_PROBE_REPLY))
             || reasons.any(|reason| reason == BRIDGE_PROBE_CAUSE)
-            || message.contains(BRIDGE_PROBE_REPLY)
         {
             return Self::Reached;
         }
@@ -85,8 +84,8 @@ pub fn rejecting_webhook(message: &str) -> Option<&str> {
     Some(rest.split_once('"')?.0)
 }
 
-/// The note that the Lease's current holder has recorded under `key`. Another holder's note is ignored, because a leader of an
-/// older release leaves its predecessor's annotation in place, however stale.
+/// The note that the Lease's current holder has recorded under `key`. Another holder's note is ignored, because it is stale: a new
+/// leader inherits the annotations with the Lease.
 fn note_of_holder<T: DeserializeOwned>(lease: &Lease, key: &str) -> Option<T> {
     let note: Value = serde_json::from_str(lease.metadata.annotations.as_ref()?.get(key)?).ok()?;
     let holder = lease.spec.as_ref()?.holder_identity.as_deref()?;

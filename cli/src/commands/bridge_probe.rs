@@ -170,11 +170,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_denial_without_the_warning_proves_a_fault_only_if_the_bridge_was_called_too() {
-        for (webhook, image, is_fault) in [
-            ("validating", "d:0.11.0", true),
-            ("validating", "d:0.10.0", false),
-            ("mutating", "d:0.11.0", false),
-        ] {
+        for (webhook, is_fault) in [("validating", true), ("mutating", false)] {
             let session = mock::session(move |path| {
                 match path
                     .rsplit('/')
@@ -186,14 +182,10 @@ mod tests {
                     None => denial(404, webhook),
                 }
             });
-            let mut facts = protected();
-            for pod in facts.pods.iter_mut().flatten() {
-                pod.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned());
-            }
-            match run(&session, &facts).await {
+            match run(&session, &protected()).await {
                 Ok(Some(false)) if is_fault => {}
                 Err(Error::Refused(cause)) if !is_fault && cause.contains(webhook) => {}
-                other => panic!("{webhook} {image}: {other:?}"),
+                other => panic!("{webhook}: {other:?}"),
             }
         }
     }

@@ -12,12 +12,11 @@ use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::placement::{Pinned, Placement, Volumes};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt as _;
 
 use super::broken_webhooks::{REPAIR_WEBHOOK, is_unreachable};
-use super::registration::ready;
-use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
+use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling};
 use crate::components;
 use crate::controller::CONTROLLER;
 use crate::error::Error;
@@ -31,10 +30,6 @@ pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 /// In how many namespaces the probe is sent at most, if admission denies it in the first.
 const MAX_PROBE_NAMESPACES: usize = 10;
-/// The first release whose controller replies to the probe.
-const FIRST_RELEASE_WITH_PROBE: (u32, u32) = (0, 2);
-/// The first release whose controller repeats its reply as a warning.
-const FIRST_RELEASE_WITH_WARNING: (u32, u32) = (0, 11);
 const UNPROTECTED: &str =
     "Other programs, such as kubectl drain, therefore evict pods without surges and hooks.";
 
@@ -92,9 +87,7 @@ pub(crate) fn probe_namespaces(facts: &Facts) -> Vec<&str> {
 /// Whether the response to a probe in this namespace is sure to have the bridge's warning, if the bridge has received the probe.
 /// kube-apiserver limits the total size of warnings, so a tenant's policies could crowd that warning out.
 pub(crate) fn expects_warning(facts: &Facts, namespace: &str) -> bool {
-    BUILT_IN_NAMESPACES.contains(&namespace)
-        && facts.has_ready_controller()
-        && ready(facts, CONTROLLER).all(|pod| release(pod) >= Some(FIRST_RELEASE_WITH_WARNING))
+    BUILT_IN_NAMESPACES.contains(&namespace) && facts.has_ready_controller()
 }
 
 /// Whether the bridge should be at work, but no probe has shown whether kube-apiserver reaches it.
@@ -160,8 +153,7 @@ fn reachability(facts: &Facts) -> Finding {
             format!("No controller is ready to serve the webhook {WEBHOOK}."),
             facts.unready_controller(),
         ).follows_outage(true),
-        // A controller that has answered without a secret is of an older release.
-        (true, true) if lacks_secret(facts) && !matches!(facts.is_bridge_reached, Ok(Some(true))) => CHECK.failed(
+        (true, true) if lacks_secret(facts) => CHECK.failed(
             format!("The path of the webhook {WEBHOOK} has no secret, so the controller rejects its calls. {UNPROTECTED}"),
             scheduling::write_secret(),
         ),
@@ -216,23 +208,7 @@ fn unreached(facts: &Facts) -> Finding {
     });
     let message =
         format!("Three dry runs of an eviction did not reach the webhook {WEBHOOK}. {cause} {UNPROTECTED}");
-    if ready(facts, CONTROLLER).all(|pod| release(pod) >= Some(FIRST_RELEASE_WITH_PROBE)) {
-        return CHECK.failed(message, fix);
-    }
-    let message = format!(
-        "{message} This is a false alarm if a controller is older than 0.2, because such a controller does not \
-         respond to this test."
-    );
-    CHECK.warning(message, fix).leaves_unprotected(true)
-}
-
-/// The major and minor version of a controller, from the image tag, or else from the label that the chart and the manifests set.
-fn release(pod: &Pod) -> Option<(u32, u32)> {
-    let tag = components::image(pod).and_then(versions::tag);
-    let mut versions = tag
-        .into_iter()
-        .chain(pod_fields::label(pod, "app.kubernetes.io/version"));
-    versions.find_map(versions::major_and_minor)
+    CHECK.failed(message, fix)
 }
 
 /// Looks in the webhook's configuration and its Service for the reason why evictions do not reach the controller. Returns the

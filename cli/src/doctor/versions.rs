@@ -65,11 +65,11 @@ fn releases(facts: &Facts) -> Finding {
     }
 }
 
-pub(super) fn tag(image: &str) -> Option<&str> {
+fn tag(image: &str) -> Option<&str> {
     Some(image.split('@').next()?.rsplit('/').next()?.split_once(':')?.1)
 }
 
-pub(super) fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version
         .trim_start_matches('v')
         .split('.')

@@ -88,21 +88,15 @@ fn an_unreached_bridge_fails_with_the_cause_that_its_configuration_shows() {
 }
 
 #[test]
-fn an_unreached_bridge_is_only_a_warning_if_its_controller_may_not_know_the_probe() {
-    for (image, label, expected) in [
-        ("d:0.2.0", None, Failed),
-        ("d:0.1.1", Some("0.9.0"), Warning),
-        ("d:latest", Some("0.9.0"), Failed),
-        ("d:latest", None, Warning),
-    ] {
+fn a_broken_bridge_fails_whatever_the_image_of_the_controller() {
+    let without_secret = json!({"clientConfig": {"service": {"path": "/admit/evictions"}}});
+    for (patch, is_reached) in [(json!({}), false), (without_secret, true)] {
         let mut facts = protected();
-        facts.is_bridge_reached = Ok(Some(false));
+        enable(&mut facts, &patch);
+        facts.is_bridge_reached = Ok(Some(is_reached));
         let controller = &mut facts.pods.as_mut().unwrap()[1];
-        controller.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned());
-        let labels = controller.metadata.labels.as_mut().unwrap();
-        labels.extend(label.map(|version| ("app.kubernetes.io/version".to_owned(), version.to_owned())));
-        assert_eq!(diagnose(&facts).status, expected, "{image}");
-        assert!(!last_line(&facts).contains("is healthy"), "{image}");
+        controller.spec.as_mut().unwrap().containers[0].image = Some("d:latest".to_owned());
+        assert_eq!(crate::doctor::bridge::check(&facts)[0].status, Failed, "{patch}");
     }
 }
 

@@ -24,7 +24,7 @@ impl Bridge {
             Ok((_, Answer::RetryLater { message })) => {
                 EventContent::normal("EvictionDelayed", "Review", message)
             }
-            Ok((_, Answer::Gone { .. } | Answer::Probed { .. })) => return,
+            Ok((_, Answer::Gone { .. } | Answer::Probed)) => return,
             Err(failure) => EventContent::warning("ReviewFailed", "Review", failure.to_string()),
         };
         let subject = LogSubject {

@@ -227,9 +227,7 @@ impl Bridge {
             return Ok((PassReason::Own.outcome(), Answer::Allow { warning }));
         }
         if is_probe {
-            // Plugins before release 0.11 send no precondition. They would print the warning, and fail with `--warnings-as-errors`.
-            let warns = review.precondition.is_some();
-            return Ok((PassReason::Absent.outcome(), Answer::Probed { warns }));
+            return Ok((PassReason::Absent.outcome(), Answer::Probed));
         }
         if !review.has_valid_names() {
             return Ok(allow(PassReason::Absent));

@@ -83,10 +83,8 @@ pub(super) enum Answer {
         message: String,
     },
     /// The probe of `kubectl drydock doctor` is rejected with 404, and with a cause that only the bridge gives.
-    Probed {
-        /// Whether the answer repeats its message as a warning, which another webhook's denial cannot hide.
-        warns: bool,
-    },
+    /// The answer repeats its message as a warning, which another webhook's denial cannot hide.
+    Probed,
 }
 
 /// A 429 with this cause. A long cause is cut here, so that the message still ends with `RETRY`.
@@ -169,11 +167,10 @@ pub(super) fn encode(uid: &str, answer: &Answer) -> String {
         }
         Answer::RetryLater { message } => rejection(429, "TooManyRequests", message),
         Answer::Gone { message } => rejection(404, "NotFound", &cut(message, MAX_MESSAGE_BYTES)),
-        Answer::Probed { warns } => {
+        Answer::Probed => {
             let status = json!({ "status": "Failure", "code": 404, "reason": "NotFound", "message": BRIDGE_PROBE_REPLY,
                 "details": { "causes": [{ "reason": BRIDGE_PROBE_CAUSE }] } });
-            let warnings = Vec::from_iter(warns.then_some(BRIDGE_PROBE_REPLY));
-            json!({ "allowed": false, "status": status, "warnings": warnings })
+            json!({ "allowed": false, "status": status, "warnings": [BRIDGE_PROBE_REPLY] })
         }
     };
     admission::write(uid, response)
@@ -299,7 +296,7 @@ pub(crate) mod tests {
             later["status"]["message"],
             json!("ä".repeat(512) + "...; retry as for a disruption budget")
         );
-        let probed = written(&Answer::Probed { warns: true });
+        let probed = written(&Answer::Probed);
         assert_eq!(
             (&probed["status"]["code"], &probed["warnings"]),
             (&json!(404), &json!([BRIDGE_PROBE_REPLY]))

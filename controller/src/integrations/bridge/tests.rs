@@ -165,7 +165,7 @@ async fn the_probe_of_the_leader_is_allowed_with_a_warning_and_that_of_doctor_is
     for (user, is_dry_run, expected) in [
         (OWN, true, Answer::Allow { warning }),
         (OWN, false, Answer::Allow { warning: None }),
-        ("admin", true, Answer::Probed { warns: false }),
+        ("admin", true, Answer::Probed),
     ] {
         let probe = json!({"name": BRIDGE_PROBE_POD, "dryRun": is_dry_run, "userInfo": {"username": user}});
         let (_, answer) = bridge.ask(&review(&json!({"request": probe}))).await.unwrap();
@@ -174,7 +174,7 @@ async fn the_probe_of_the_leader_is_allowed_with_a_warning_and_that_of_doctor_is
     let probe =
         json!({"name": BRIDGE_PROBE_POD, "dryRun": true, "object": drydock_drain::self_test::probe()});
     let (_, answer) = bridge.ask(&review(&json!({"request": probe}))).await.unwrap();
-    assert_eq!(answer, Answer::Probed { warns: true });
+    assert_eq!(answer, Answer::Probed);
 }
 
 #[tokio::test(start_paused = true)]

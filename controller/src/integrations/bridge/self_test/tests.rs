@@ -17,7 +17,7 @@ fn plain_404() -> (u16, Value) {
     missing("pods", BRIDGE_PROBE_POD)
 }
 
-fn reply_of_older_replica() -> (u16, Value) {
+fn reply_without_warning() -> (u16, Value) {
     let details = json!({"causes": [{"reason": BRIDGE_PROBE_CAUSE}]});
     failure(404, "NotFound", "denied", details)
 }
@@ -34,7 +34,6 @@ fn only_the_plain_404_is_a_failure() {
             json!({"kind": "pods", "name": BRIDGE_PROBE_POD}),
         )
     };
-    let of_release_0_2 = failure(404, "NotFound", BRIDGE_PROBE_REPLY, json!({}));
     let of_other_webhook = failure(
         404,
         "NotFound",
@@ -47,8 +46,7 @@ fn only_the_plain_404_is_a_failure() {
         (plain_404(), vec![], Some(false)),
         (plain_404(), vec![other], Some(false)),
         (plain_404(), vec![other, ours.as_str()], Some(true)),
-        (reply_of_older_replica(), vec![], Some(true)),
-        (of_release_0_2, vec![], Some(true)),
+        (reply_without_warning(), vec![], Some(true)),
         (missing("namespaces", "default"), vec![], None),
         (missing("namespaces", BRIDGE_PROBE_POD), vec![], None),
         ((404, json!("a proxy's page")), vec![], None),
@@ -183,7 +181,7 @@ async fn a_failure_is_reported_until_a_success_or_the_end_of_the_term() {
         .send_replace(failure(503, "Failed", "no", json!({})));
     assert_eq!((scene.probes_after(30).await, &scene.reported()), (4, &failing));
     assert_eq!(scene.events.len(), 1);
-    scene.response.send_replace(reply_of_older_replica());
+    scene.response.send_replace(reply_without_warning());
     assert_eq!(
         (scene.probes_after(30).await, scene.reported()),
         (5, (None, false))
@@ -234,7 +232,7 @@ async fn a_leader_without_the_test_only_removes_the_note() {
 async fn an_hour_without_a_result_is_noted_and_is_no_failure() {
     let scene = Scene::start(Some("default"));
     let denied = failure(422, "Invalid", &"denied ".repeat(1000), json!({}));
-    for result in [reply_of_older_replica(), plain_404()] {
+    for result in [reply_without_warning(), plain_404()] {
         scene.response.send_replace(denied.clone());
         scene.probes_after(3590).await;
         assert_eq!(scene.note(UNTESTED_ANNOTATION), "");
