@@ -15,8 +15,7 @@ use drydock_client::noderollout::{
 use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::{
-    NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, legacy_messages,
-    uses_exec,
+    NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,
 };
 use drydock_drain::shell::job_log;
 use jiff::Timestamp;
@@ -241,21 +240,15 @@ struct Details<'a> {
 }
 
 impl<'a> Details<'a> {
-    /// Takes the cause and the gate from the status fields. Falls back to parsing the message if a field is unset, as it is with
-    /// an older controller.
-    fn of(cause: Option<&Cause>, gate: &'a str, message: &'a str) -> Self {
+    fn of(cause: Option<&Cause>, gate: &'a str) -> Self {
         Self {
-            cause: cause.cloned().or_else(|| legacy_messages::cause(message)),
-            gate: if gate.is_empty() {
-                legacy_messages::gate(message)
-            } else {
-                Some(gate)
-            },
+            cause: cause.cloned(),
+            gate: Some(gate).filter(|gate| !gate.is_empty()),
         }
     }
 
     fn of_node(node: &'a RolloutNode) -> Self {
-        Self::of(node.cause.as_ref(), &node.gate, &node.message)
+        Self::of(node.cause.as_ref(), &node.gate)
     }
 }
 
@@ -330,11 +323,7 @@ impl RolloutAdviser<'_> {
     /// The cause and the gate of the rollout's condition `Blocked`.
     fn details(&self) -> Details<'_> {
         match (&self.rollout.status, &self.progress.blocked) {
-            (Some(status), Some(blocked)) => Details::of(
-                status.blocked_cause.as_ref(),
-                &status.blocked_gate,
-                &blocked.message,
-            ),
+            (Some(status), Some(_)) => Details::of(status.blocked_cause.as_ref(), &status.blocked_gate),
             _ => Details::default(),
         }
     }

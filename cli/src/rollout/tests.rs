@@ -480,17 +480,6 @@ fn only_the_gate_that_the_status_names_is_offered_for_removal() {
         ("alerts", "Reworded, and about \"main\".", Some("alerts")),
         ("main", "Gate \"alerts\" is closed.", Some("main")),
         ("edited-away", "Gate \"alerts\" is closed.", None),
-        // Controllers of release 0.2 do not set `blockedGate`, so the gate's name must come from the message.
-        (
-            "",
-            "Gate \"alerts\" cannot be evaluated: source \"main\" is down.",
-            Some("alerts"),
-        ),
-        (
-            "",
-            "On node n1, gate \"alerts\" cannot be evaluated: gate \"main\".",
-            Some("alerts"),
-        ),
         ("", "On node n1, the gates do not compile: gate \"main\".", None),
         ("", "Reworded, and about \"main\".", None),
     ] {

@@ -4,7 +4,6 @@ mod activity;
 pub mod alerts;
 mod blocked;
 mod job_pod;
-pub mod legacy_messages;
 pub mod names;
 mod node_metadata;
 pub mod objects;

@@ -9,7 +9,6 @@ use std::fmt::Write;
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_connect::objects::Api;
 use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
-use drydock_drain::rollout::legacy_messages::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;
@@ -59,7 +58,7 @@ impl JobTemplateError {
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
             Self::PodRejected(cause) => {
                 let cause = cut(cause, MAX_CAUSE_BYTES);
-                format!("The namespace {REJECTS_POD} of {name}: {cause}.")
+                format!("The namespace rejects the pod of {name}: {cause}.")
             }
         }
     }

@@ -10,7 +10,6 @@
 
 use drydock_client::noderollout::{Cause, JobAction, NodeReason, Phase};
 use drydock_drain::rollout::is_deleting;
-use drydock_drain::rollout::legacy_messages::HAS_NO_POD;
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
@@ -106,7 +105,7 @@ pub(super) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
             if has_no_pod(job)
                 && let Some(cause) = pass.pod_rejection(job)? =>
         {
-            let message = format!("Job {name} {HAS_NO_POD}. {cause}");
+            let message = format!("Job {name} has no pod. {cause}");
             attempt.wait(
                 &NodeReason::JobTemplate,
                 Explanation::of_cause(Cause::PodRejected, message),

@@ -6,7 +6,6 @@
 
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;
-use drydock_drain::rollout::legacy_messages::LOSES_QUORUM;
 use drydock_drain::rollout::{
     NodeActivity, RolloutPool, UnavailableReason, entries, holds_slot, is_control_plane, node_to_verify,
 };
@@ -178,7 +177,7 @@ impl QuorumChecks<'_> {
             format!("Unavailable: {}.", first_names(down))
         };
         let message = format!(
-            "Without node {node}, Drydock's {LOSES_QUORUM}: {available} of {size} members would be left. {cause}"
+            "Without node {node}, Drydock's store would lose its quorum: {available} of {size} members would be left. {cause}"
         );
         Err(CheckFailure::because(
             BlockedReason::OwnStore,
