@@ -36,7 +36,7 @@ use crate::args::{DoctorFlags, Format};
 use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::network::{self, NetworkFacts, Probe};
-use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
+use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, reviews};
 use crate::doctor::rehearsal::Rehearsal;
 use crate::doctor::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
 use crate::doctor::{
@@ -360,7 +360,6 @@ async fn review_components(
             .unwrap_or(component);
         let mut wanted = reviews(rules, namespace);
         if component == CONTROLLER {
-            wanted.extend(OPTIONAL.iter().flat_map(|(_, rules)| reviews(rules, namespace)));
             let for_surges = match settings {
                 (SurgeMode::Off, _) => Vec::new(),
                 (_, false) => FOR_SURGE.to_vec(),

@@ -79,6 +79,21 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
                 OWN_NAMESPACE,
                 CONTROLLER,
             ),
+            (
+                "list watch patch coordinate",
+                "noderollouts.coordination.k8s.io",
+                "",
+                "",
+            ),
+            ("patch", "noderollouts.coordination.k8s.io/status", "", ""),
+            ("create", "nodemaintenances.coordination.k8s.io", "", ""),
+            ("list watch", "services", "", ""),
+            // To protect Drydock's own pods in a drain.
+            ("get", "apiservices.apiregistration.k8s.io", "", API_SERVICE),
+            ("get", "persistentvolumes", "", ""),
+            ("get", "persistentvolumeclaims", OWN_NAMESPACE, ""),
+            ("get", "services", OWN_NAMESPACE, SERVER),
+            ("patch", "pods", OWN_NAMESPACE, ""),
         ],
     ),
     (
@@ -96,15 +111,6 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
     ),
 ];
 
-/// The controller's optional permissions, each with its purpose. Older manifests lack them, and drains work without them.
-pub(crate) const OPTIONAL: [(&str, &[Rule]); 3] = [
-    ("to protect Drydock's own pods in a drain", FOR_OWN_PODS),
-    (TO_RUN_ROLLOUTS, FOR_ROLLOUTS),
-    (TO_RECORD_SERVICES, &[("list watch", "services", "", "")]),
-];
-const TO_RECORD_SERVICES: &str = "to record the outages of Services";
-const TO_RUN_ROLLOUTS: &str = "to run rollouts";
-
 /// The further permissions that the controller needs if it runs with `--surge-argo-rollouts`.
 pub(crate) const FOR_ARGO: &[Rule] = &[("list watch", "rollouts.argoproj.io", "", "")];
 
@@ -113,25 +119,6 @@ pub(crate) const FOR_ARGO: &[Rule] = &[("list watch", "rollouts.argoproj.io", ""
 pub(crate) const FOR_SURGE: &[Rule] = &[
     ("list watch", "deployments.apps", "", ""),
     ("list watch", "replicasets.apps", "", ""),
-];
-
-const FOR_ROLLOUTS: &[Rule] = &[
-    (
-        "list watch patch coordinate",
-        "noderollouts.coordination.k8s.io",
-        "",
-        "",
-    ),
-    ("patch", "noderollouts.coordination.k8s.io/status", "", ""),
-    ("create", "nodemaintenances.coordination.k8s.io", "", ""),
-];
-
-const FOR_OWN_PODS: &[Rule] = &[
-    ("get", "apiservices.apiregistration.k8s.io", "", API_SERVICE),
-    ("get", "persistentvolumes", "", ""),
-    ("get", "persistentvolumeclaims", OWN_NAMESPACE, ""),
-    ("get", "services", OWN_NAMESPACE, SERVER),
-    ("patch", "pods", OWN_NAMESPACE, ""),
 ];
 
 /// Expands the rules into single permissions, each as text for the user and as the `resourceAttributes` of an access review.
@@ -180,16 +167,13 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             Ok(denied) if denied.iter().all(is_optional) => {
                 let mut purposes: Vec<_> = denied.iter().filter_map(|one| purpose(one)).collect();
                 purposes.dedup();
-                let affects_drains = purposes
-                    .iter()
-                    .any(|one| ![TO_RUN_ROLLOUTS, TO_RECORD_SERVICES].contains(one));
                 let (purposes, denied) = (purposes.join(" and "), denied.join(", "));
                 CHECK
                     .warning(
                         format!("{component} lacks these permissions, which it needs {purposes}: {denied}."),
                         fix,
                     )
-                    .leaves_unprotected(affects_drains)
+                    .leaves_unprotected(true)
             }
             Ok(denied) => CHECK.failed(format!("{component} may not {}.", denied.join(", ")), fix),
         });
@@ -197,12 +181,11 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// What the controller needs this permission for. `None` unless the permission is in `OPTIONAL`, `FOR_SURGE` or `FOR_ARGO`.
+/// What the controller needs this permission for. `None` unless the permission is in `FOR_SURGE` or `FOR_ARGO`.
 fn purpose(permission: &str) -> Option<&'static str> {
     let has_it = |rules| reviews(rules, "").iter().any(|(words, _)| words == permission);
-    OPTIONAL
+    [("to surge pods", FOR_SURGE), ("to surge Argo Rollouts", FOR_ARGO)]
         .into_iter()
-        .chain([("to surge pods", FOR_SURGE), ("to surge Argo Rollouts", FOR_ARGO)])
         .find_map(|(purpose, rules)| has_it(rules).then_some(purpose))
 }
 

@@ -395,10 +395,10 @@ fn permissions_and_versions_are_checked() {
     check(Failed, "may not patch nodes", |facts| {
         facts.denied[1].1 = denied("patch nodes");
     });
-    check(Warning, "own pods", |facts| {
+    check(Failed, "may not get persistentvolumes", |facts| {
         facts.denied[1].1 = denied("get persistentvolumes");
     });
-    check(Warning, "to run rollouts", |facts| {
+    check(Failed, "may not coordinate noderollouts", |facts| {
         facts.denied[1].1 = denied("coordinate noderollouts.coordination.k8s.io");
     });
     check(Warning, "to surge pods", |facts| {

@@ -42,20 +42,21 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), JobTemplateErro
     let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
     match warnings.iter().find_map(rejection) {
         Some(rejection) => Err(JobTemplateError::PodRejected(format!("it {rejection}"))),
-        None => classify_pod_error(error),
+        None => Err(classify_pod_error(error)),
     }
 }
 
 /// Decides whether a failed dry run of the pod means that the real pod would be rejected.
-fn classify_pod_error(error: Error) -> Result<(), JobTemplateError> {
+fn classify_pod_error(error: Error) -> JobTemplateError {
     match error.status() {
-        // Ignore a 403 from RBAC, which says nothing about admission. A custom role written for an earlier release lets the
-        // controller create Jobs, but not pods.
-        Some(status) if status.code == 403 && status.message.contains("cannot create resource") => Ok(()),
-        Some(status) if matches!(status.code, 400 | 403 | 422) => {
-            Err(JobTemplateError::PodRejected(status.message.clone()))
+        // A 403 from RBAC says nothing about admission: it is the controller that lacks a permission.
+        Some(status)
+            if matches!(status.code, 400 | 403 | 422)
+                && !status.message.contains("cannot create resource") =>
+        {
+            JobTemplateError::PodRejected(status.message.clone())
         }
-        _ => Err(JobTemplateError::Rejected(error)),
+        _ => JobTemplateError::Rejected(error),
     }
 }
 
@@ -100,29 +101,24 @@ mod tests {
     use crate::fixtures::typed;
 
     #[test]
-    fn only_a_missing_permission_lets_a_failed_dry_run_pass() {
+    fn only_admission_rejects_the_pod() {
         let conclude = |code: u16, message: &str| {
             classify_pod_error(Error::Status(typed(json!({"code": code, "message": message}))))
         };
-        assert!(
-            conclude(
-                403,
-                r#"pods is forbidden: User "c" cannot create resource "pods""#
-            )
-            .is_ok()
-        );
+        let forbidden = r#"pods is forbidden: User "c" cannot create resource "pods""#;
+        assert!(matches!(conclude(403, forbidden), JobTemplateError::Rejected(_)));
         for (code, message) in [
             (403, "violates PodSecurity"),
             (400, "webhook denied"),
             (422, "policy denied"),
         ] {
             assert!(
-                matches!(conclude(code, message), Err(JobTemplateError::PodRejected(cause)) if cause == message)
+                matches!(conclude(code, message), JobTemplateError::PodRejected(cause) if cause == message)
             );
         }
         assert!(matches!(
             conclude(500, "failed calling webhook"),
-            Err(JobTemplateError::Rejected(_))
+            JobTemplateError::Rejected(_)
         ));
     }
 }

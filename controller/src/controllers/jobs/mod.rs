@@ -34,7 +34,7 @@ pub enum JobTemplateError {
     /// The CronJob is not suspended, so it would also run on its schedule.
     NotSuspended,
     /// Creating the Job has failed, in a dry run or for real. Also used if the dry run of its pod has failed without a verdict,
-    /// as after a timeout.
+    /// as after a timeout, or for lack of a permission.
     Rejected(Error),
     /// Admission would reject the pod, for this cause.
     PodRejected(String),
