@@ -1,7 +1,8 @@
 //! Splits a JSON dump into its objects, and strips their whitespace. The items of a top-level list are passed on one by one, so
 //! the scanner does not buffer the whole list.
+//!
+//! Invalid UTF-8 is replaced, because `kubectl get --raw` passes it on in an object's `fieldsV1`.
 
-use std::borrow::Cow;
 use std::io::BufRead as _;
 
 use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES};
@@ -63,7 +64,7 @@ fn document(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpErr
         if end.is_some() {
             let is_array = scanner.json.starts_with(b"[");
             let json = if is_array { b"{}" } else { scanner.json.as_slice() };
-            return dump.add_document(&lossy(json), first_line);
+            return dump.add_document(&String::from_utf8_lossy(json), first_line);
         }
     }
 }
@@ -128,16 +129,13 @@ impl Scanner {
         self.depth -= 1;
         if self.items == Some(self.depth) {
             let (start, line) = self.item;
-            dump.add_item(&lossy(self.json.get(start..).unwrap_or_default()), line)?;
+            dump.add_item(
+                &String::from_utf8_lossy(self.json.get(start..).unwrap_or_default()),
+                line,
+            )?;
             self.json.truncate(start);
             self.escapes = 0;
         }
         Ok(())
     }
-}
-
-/// `kubectl get --raw` passes on invalid UTF-8 in an object's `fieldsV1`.
-fn lossy(json: &[u8]) -> Cow<'_, str> {
-    // The strict conversion is the faster one.
-    str::from_utf8(json).map_or_else(|_| String::from_utf8_lossy(json), Cow::Borrowed)
 }
