@@ -1,33 +1,35 @@
 //! Tables of plain text, laid out much like those of `kubectl get`.
 
+use std::io::Write as _;
+
+use tabwriter::TabWriter;
+
+use crate::terminal::printable;
+
 /// The spaces between two columns.
 const GAP: usize = 3;
 
 /// Renders a header and rows in aligned columns, without trailing spaces. Each row must have as many cells as the header.
 #[must_use]
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |text: &str| text.chars().count();
-    let mut widths: Vec<usize> = header.iter().map(|cell| width(cell)).collect();
+    let mut lines = vec![header.join("\t")];
     for row in rows {
-        for (cell, widest) in row.iter().zip(&mut widths) {
-            *widest = (*widest).max(width(cell));
-        }
+        // A tab or a newline in a cell would start another cell.
+        lines.push(
+            row.iter()
+                .map(|cell| printable(cell))
+                .collect::<Vec<_>>()
+                .join("\t"),
+        );
     }
-    let mut text = String::new();
-    let mut line = |cells: &mut dyn Iterator<Item = &str>| {
-        let mut line = String::new();
-        for (cell, widest) in cells.zip(&widths) {
-            line.push_str(cell);
-            line.extend(std::iter::repeat_n(' ', widest - width(cell) + GAP));
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    };
-    line(&mut header.iter().copied());
-    for row in rows {
-        line(&mut row.iter().map(String::as_str));
-    }
-    text
+    let mut writer = TabWriter::new(Vec::new()).minwidth(0).padding(GAP);
+    // A write to memory cannot fail.
+    drop(writeln!(writer, "{}", lines.join("\n")));
+    let aligned = writer.into_inner().unwrap_or_default();
+    String::from_utf8_lossy(&aligned)
+        .lines()
+        .flat_map(|line| [line.trim_end(), "\n"])
+        .collect()
 }
 
 #[cfg(test)]
@@ -44,5 +46,11 @@ mod tests {
             table(&["NAME", "N", "LAST"], &rows),
             "NAME     N        LAST\na        123456   x\nlonger\n"
         );
+    }
+
+    #[test]
+    fn a_cell_cannot_start_another() {
+        let rows = [vec!["a\tb\nc".to_owned(), "x".to_owned()]];
+        assert_eq!(table(&["", "N"], &rows), "        N\na b c   x\n");
     }
 }

@@ -3,6 +3,8 @@
 use std::io::IsTerminal as _;
 
 pub use drydock_drain::shell::quoted;
+use terminal_size::{Height, Width, terminal_size_of};
+use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 
 /// The width at which lines are wrapped or cut if standard output reports no width, as when it is not a terminal.
 const DEFAULT_WIDTH: usize = 120;
@@ -86,17 +88,10 @@ impl Terminal {
     /// The terminal's columns and rows. They are queried on each call, because the window can be resized.
     #[must_use]
     pub fn size() -> (usize, usize) {
-        #[cfg(unix)]
-        if let Ok(size) = rustix::termios::tcgetwinsize(std::io::stdout())
-            && size.ws_col > 0
-        {
-            let height = match size.ws_row {
-                0 => DEFAULT_HEIGHT,
-                rows => usize::from(rows),
-            };
-            return (usize::from(size.ws_col), height);
+        match terminal_size_of(std::io::stdout()) {
+            Some((Width(columns), Height(rows))) => (columns.into(), rows.into()),
+            None => (DEFAULT_WIDTH, DEFAULT_HEIGHT),
         }
-        (DEFAULT_WIDTH, DEFAULT_HEIGHT)
     }
 }
 
@@ -128,12 +123,9 @@ pub fn cut(line: &str, columns: usize) -> String {
 /// How many rows a line takes on a terminal of this width, not counting its colour escape sequences.
 #[must_use]
 pub fn shown_lines(line: &str, columns: usize) -> usize {
-    let mut parts = line.split("\u{1b}[");
-    let mut width = parts.next().unwrap_or_default().chars().count();
-    for part in parts {
-        width += part.split_once('m').map_or(0, |(_, text)| text.chars().count());
-    }
-    width.div_ceil(columns.max(1)).max(1)
+    textwrap::core::display_width(line)
+        .div_ceil(columns.max(1))
+        .max(1)
 }
 
 /// Shortens a name by cutting out its middle, since the names in a node pool differ at their end.
@@ -164,32 +156,14 @@ pub fn printable(text: &str) -> String {
 /// Breaks a text into lines of at most `columns`, at spaces where possible. A width below 10 counts as 10.
 #[must_use]
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
-    let columns = columns.max(10);
-    let mut lines = Vec::new();
-    let (mut line, mut width) = (String::new(), 0);
-    for mut word in printable(text).split_whitespace() {
-        let mut length = word.chars().count();
-        if width > 0 && width + 1 + length > columns {
-            lines.push(std::mem::take(&mut line));
-            width = 0;
-        }
-        while length > columns {
-            let at = word.char_indices().nth(columns).map_or(word.len(), |(at, _)| at);
-            let (head, tail) = word.split_at(at);
-            lines.push(head.to_owned());
-            (word, length) = (tail, length - columns);
-        }
-        if width > 0 {
-            line.push(' ');
-            width += 1;
-        }
-        line.push_str(word);
-        width += length;
-    }
-    if !line.is_empty() {
-        lines.push(line);
-    }
-    lines
+    // Names and flags contain hyphens and slashes, and must stay in one piece.
+    let options = Options::new(columns.max(10))
+        .word_separator(WordSeparator::AsciiSpace)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .wrap_algorithm(WrapAlgorithm::FirstFit);
+    let text = printable(text).split_whitespace().collect::<Vec<_>>().join(" ");
+    let lines = textwrap::wrap(&text, options).into_iter();
+    lines.filter(|line| !line.is_empty()).map(String::from).collect()
 }
 
 /// [`wrap`] for text that quotes what users wrote. Continued lines get a prefix, so that none can be mistaken for the plugin's
@@ -252,6 +226,8 @@ mod tests {
             ["the budget", "allows no", "disruption", "at all"]
         );
         assert_eq!(wrap("abcdefghijklmno p", 10), ["abcdefghij", "klmno p"]);
+        assert_eq!(wrap("a abcdefghijklmno", 10), ["a", "abcdefghij", "klmno"]);
+        assert_eq!(wrap(" see  shop/web-1", 10), ["see", "shop/web-1"]);
         assert!(wrap("", 10).is_empty());
         let long = "a ".repeat(250_000);
         assert_eq!(wrap(&long, usize::MAX / 2), [long.trim_end()]);
