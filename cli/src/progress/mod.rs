@@ -84,7 +84,7 @@ pub struct DrainSnapshot {
     /// time.
     #[serde(skip)]
     pub ignore_budgets_after_seconds: Option<u64>,
-    /// The `--kubeconfig` and `--context` flags to add to suggested commands.
+    /// The user's connection flags, to add to suggested commands.
     #[serde(skip)]
     pub(crate) same_cluster: SameCluster,
 }
