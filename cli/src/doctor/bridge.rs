@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::hints::BRIDGE_PROBE_POD;
-use drydock_drain::pod_fields;
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::placement::{Pinned, Placement, Volumes};

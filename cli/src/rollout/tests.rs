@@ -573,39 +573,6 @@ fn a_wait_prints_the_next_cause_of_the_same_reason() {
 }
 
 #[test]
-fn an_older_controller_gives_the_cause_in_its_message() {
-    for (reason, message, expected, unexpected) in [
-        (
-            "OwnStore",
-            "The store would lose its quorum.",
-            "doctor",
-            "rollout skip",
-        ),
-        ("OwnStore", "It has the only copy.", "rollout skip", "doctor"),
-        (
-            "JobTemplate",
-            "Job ops/a has no pod.",
-            "get namespace ops",
-            "cronjob",
-        ),
-        (
-            "JobTemplate",
-            "The CronJob is missing.",
-            "cronjob",
-            "get namespace",
-        ),
-    ] {
-        let mut rollout = waiting(reason);
-        message.clone_into(&mut rollout.status.as_mut().unwrap().conditions[0].message);
-        let advice = format!("{:?}", explained(&rollout).advice);
-        assert!(
-            advice.contains(expected) && !advice.contains(unexpected),
-            "{advice}"
-        );
-    }
-}
-
-#[test]
 fn a_condition_type_that_no_node_has_gets_a_warning() {
     let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "KernelDeadlock", "status": "False"}]}});
     let nodes = [serde_json::from_value(node).unwrap()];

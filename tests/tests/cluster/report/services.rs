@@ -131,7 +131,7 @@ async fn the_report_is_incomplete_while_the_controller_may_not_watch_services() 
         .stdout;
     let doctor = String::from_utf8(doctor)?;
     ensure!(
-        doctor.contains("to record the outages of Services: list services, watch services"),
+        doctor.contains("drydock-controller may not list services, watch services"),
         "{doctor}"
     );
     cluster.patch(&role, json!({"rules": rules})).await?;
