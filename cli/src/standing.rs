@@ -2,8 +2,8 @@
 
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICTION};
 use drydock_drain::explain::{Explanation, InterceptorProgress, PodEvictionState, is_accepted};
-use drydock_drain::leaves_last;
 use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
+use drydock_drain::phrases;
 use serde::ser::{Serialize, SerializeStruct as _, Serializer};
 
 use crate::progress::is_routine;
@@ -66,7 +66,7 @@ impl Standing {
     pub(crate) fn of_explanation(explanation: &Explanation) -> Self {
         // If the controller evicts the pod, only the message of the eviction step says that the pod leaves last.
         let says_so = |turn: &InterceptorProgress| {
-            turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
+            turn.name == IMPERATIVE_EVICTION && phrases::is_leaves_last(&turn.message)
         };
         let standing = Self::of(&Evidence {
             state: explanation.state,
@@ -112,8 +112,7 @@ impl Standing {
             },
             reason: blocked.map(|one| one.reason.as_str()),
             leaves_last: (stays && awaits_drainer)
-                || report
-                    .is_some_and(|one| is_evicting && one.message.starts_with(leaves_last::MESSAGE_PREFIX)),
+                || report.is_some_and(|one| is_evicting && phrases::is_leaves_last(&one.message)),
             awaits_drainer,
         })
     }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drydock_connect::{LoginFailed, Target};
-use drydock_drain::hints::BRIDGE_PROBE_REPLY;
+use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
 use http::{HeaderValue, Request, Response};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;

@@ -17,23 +17,6 @@ use crate::names::truncated;
 /// get other advice.
 pub(crate) const NOT_COMPUTABLE_REMEDY: &str = "Give it an integer minAvailable, or a selector that matches only pods whose controller has a scale subresource.";
 
-/// How a [`shortfall_message`] starts and ends. Released versions of the kubectl plugin match these words, so they must not
-/// change.
-const SHORTFALL_START: &str = "PodDisruptionBudget ";
-const SHORTFALL_END: &str = " required.";
-
-/// The message for an EvictionRequest whose pod's PDB has no healthy pod to spare.
-#[must_use]
-pub fn shortfall_message(budget: &str, healthy: i32, required: i32) -> String {
-    format!("{SHORTFALL_START}{budget} allows no disruption: {healthy} healthy, {required}{SHORTFALL_END}")
-}
-
-/// Whether an EvictionRequest's message is a [`shortfall_message`], and so says nothing but the PDB's numbers.
-#[must_use]
-pub fn is_shortfall_message(message: &str) -> bool {
-    message.starts_with(SHORTFALL_START) && message.ends_with(SHORTFALL_END)
-}
-
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PdbVerdict {

@@ -12,11 +12,6 @@ pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
 /// The reason in `details.causes` of the 404 with which the bridge answers the probe. It distinguishes that response from
 /// kube-apiserver's own 404 for the missing pod.
 pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
-/// The message of the bridge's response to the probe.
-///
-/// The bridge also returns the message as an admission warning, which another webhook's denial cannot hide. If the probe comes
-/// from Drydock's own user, the bridge returns only the warning, and allows the dry run.
-pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
 /// Advice for a node that still runs one of Drydock's own pods.
 pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot the node, but Drydock may be \
     unavailable while the node is down. Do not delete the node.";

@@ -23,12 +23,9 @@ use crate::karpenter::node_pool;
 use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
 use crate::node_drain::deadlines::DrainDeadlines;
+use crate::phrases;
 use crate::surge::selects_one_node;
 
-/// How the status message begins for a pod that waits to leave last. It must not change: stored EvictionRequests contain it.
-pub const MESSAGE_PREFIX: &str = "The pod leaves last";
-/// Why an unpinned pod leaves last, as a clause. It must not change: stored EvictionRequests contain it.
-const UNPINNED_CAUSE: &str = "it is a last replica, and other pods may need it in order to start";
 /// Why a pod is not surged if its pod affinity ties it to a pinned pod, as a clause.
 pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot move to another node";
 
@@ -250,7 +247,7 @@ impl LeavesLast {
     pub fn cause(&self) -> String {
         self.pin
             .as_ref()
-            .map_or(UNPINNED_CAUSE.to_owned(), NodePin::to_string)
+            .map_or(phrases::UNPINNED_CAUSE.to_owned(), NodePin::to_string)
     }
 }
 
@@ -259,8 +256,8 @@ impl fmt::Display for LeavesLast {
         let after = self.after.as_deref().unwrap_or("a pod of another namespace");
         write!(
             f,
-            "{MESSAGE_PREFIX}, since {}. Waiting for {after} to leave the node.",
-            self.cause()
+            "{} Waiting for {after} to leave the node.",
+            phrases::leaves_last(self.cause())
         )
     }
 }
@@ -268,8 +265,8 @@ impl fmt::Display for LeavesLast {
 /// A sentence for the drain history, if the EvictionRequest shows that its pod waited to leave last.
 pub(crate) fn describe_past_wait(request: &EvictionRequest) -> Option<&'static str> {
     let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
-    let is_unpinned = match entries.find(|entry| entry.message.starts_with(MESSAGE_PREFIX)) {
-        Some(entry) => entry.message.contains(UNPINNED_CAUSE),
+    let is_unpinned = match entries.find(|entry| phrases::is_leaves_last(&entry.message)) {
+        Some(entry) => phrases::has_unpinned_cause(&entry.message),
         None => {
             DrainDeadlines::of(request)
                 .filter(|deadlines| deadlines.leaves_last_since.is_some())?

@@ -16,7 +16,7 @@
 //!
 //! # EvictionRequests
 //!
-//! - [`interceptors`], [`interceptor_outcome`]: the order of a pod's interceptors, and how each one ended.
+//! - [`interceptors`]: the order of a pod's interceptors.
 //! - [`hooks`]: the rules of EvictionHooks, such as their concurrency limits and the addresses that they may call.
 //! - [`leaves_last`]: when a workload's last ready pod is evicted after the other pods on its node.
 //! - [`temporary_requests`], [`request_labels`]: the EvictionRequests that Drydock writes on behalf of other programs, and the
@@ -60,6 +60,7 @@
 //!
 //! # Helpers
 //!
+//! - [`phrases`]: the words that Drydock reads back from its own messages, such as how an interceptor ended.
 //! - [`names`], [`plain_names`], [`times`], [`shell`]: names, times and shell commands in messages.
 //! - [`trim`], [`packed`]: reducing the memory of the objects that the plugin lists.
 
@@ -74,7 +75,6 @@ pub mod groups;
 pub mod hints;
 pub mod history;
 pub mod hooks;
-pub mod interceptor_outcome;
 pub mod interceptors;
 pub mod karpenter;
 pub mod leaves_last;
@@ -90,6 +90,7 @@ pub mod nodes;
 mod operators;
 mod owner;
 pub mod packed;
+pub mod phrases;
 pub mod plain_names;
 pub mod plan;
 pub mod pod_fields;

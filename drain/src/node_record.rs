@@ -11,7 +11,8 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{DRAINED_MESSAGE, PlanPosition};
+use crate::phrases;
+use crate::plan::PlanPosition;
 
 /// The content of the annotation, stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -124,7 +125,7 @@ impl NodeRecord {
     /// Whether the node is drained.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.message == DRAINED_MESSAGE
+        self.message == phrases::DRAINED
     }
 }
 

@@ -9,8 +9,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
+use crate::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD};
 use crate::names::sanitized;
+use crate::phrases::BRIDGE_PROBE_REPLY;
 use crate::rehearsal::NO_UID;
 
 /// The annotation of the controllers' Lease. Its value is a [`BridgeFailure`] in JSON.

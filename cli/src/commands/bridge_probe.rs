@@ -109,7 +109,8 @@ async fn is_only_validating(session: &Session, name: &str) -> bool {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY};
+    use drydock_drain::hints::BRIDGE_PROBE_CAUSE;
+    use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
     use serde_json::{Value, json};
 
     use super::*;

@@ -1,7 +1,9 @@
 //! Warns if admission would deny a new pod of one of Drydock's own workloads. A policy that was added after the installation does
 //! not affect the running pods, but a pod that a drain evicts then never comes back.
 
-use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW};
+use drydock_drain::phrases;
+
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS};
 use super::rehearsal::{CHECK, DryRunOutcome, OwnPodAttempt};
 use super::{ETCD, Facts, Finding, Fix, INSTALLER, SERVER};
 use crate::controller::CONTROLLER;
@@ -58,7 +60,7 @@ fn warning(attempt: &OwnPodAttempt) -> Option<Finding> {
         format!("Drydock's own {workload} cannot create a pod, so {effect}. Cause: {cause}"),
         Fix::advice(if cause.starts_with(FAILED_CALL) {
             REPAIR_WEBHOOK
-        } else if cause.starts_with(TOO_SLOW) {
+        } else if phrases::is_slow_admission(cause) {
             SPEED_UP_WEBHOOKS
         } else {
             &comply

@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_client::cause::STORE_FULL;
+use drydock_drain::phrases;
 use drydock_drain::rehearsal::REQUEST_DEADLINE;
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::policy_expression::Quantity;
 use kube::core::Status;
 
-use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW, is_unreachable};
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, is_unreachable};
 use super::store::STORE;
 use super::{Check, Facts, Finding, Fix, bridge};
 use crate::error::is_webhook_denial;
@@ -153,7 +154,7 @@ impl DryRunOutcome {
             return Self::Unanswered;
         }
         if status.code == 504 && has_own_code {
-            return Self::Denied(format!("{TOO_SLOW}the dry run timed out."));
+            return Self::Denied(phrases::slow_admission("the dry run timed out"));
         }
         let is_race = matches!(status.code, 404 | 409) && has_own_code;
         if is_race || is_quota || cause("NamespaceTerminating").is_some() {
@@ -180,9 +181,9 @@ impl DryRunOutcome {
         match self {
             Self::Allowed | Self::Inconclusive | Self::Unanswered if time > REQUEST_DEADLINE => {
                 let seconds = REQUEST_DEADLINE.as_secs();
-                Self::Denied(format!(
-                    "{TOO_SLOW}the dry run took more than {seconds} s, so the controller's write can time out."
-                ))
+                Self::Denied(phrases::slow_admission(format!(
+                    "the dry run took more than {seconds} s, so the controller's write can time out"
+                )))
             }
             other => other,
         }
@@ -190,7 +191,7 @@ impl DryRunOutcome {
 
     /// Whether a webhook could not be reached in time. That, unlike its response, does not depend on the object.
     pub(crate) fn is_broken_webhook(&self) -> bool {
-        matches!(self, Self::Denied(cause) if is_unreachable(cause) || cause.starts_with(TOO_SLOW))
+        matches!(self, Self::Denied(cause) if is_unreachable(cause) || phrases::is_slow_admission(cause))
     }
 }
 
@@ -475,7 +476,7 @@ fn warning(denial: &Denial<'_>, assumes_opt_in: bool) -> Finding {
 fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
     let has_call_failed = cause.starts_with(FAILED_CALL);
     match step {
-        SurgeWrite::Request if cause.starts_with(TOO_SLOW) => {
+        SurgeWrite::Request if phrases::is_slow_admission(cause) => {
             "Drydock's server calls the admission webhooks that match EvictionRequests, and waits for one that it cannot reach \
              even if that webhook fails open. Let the pods of drydock-apiserver reach these webhooks, lower their \
              timeoutSeconds, or exclude the API group coordination.k8s.io from them: see \
@@ -491,7 +492,7 @@ fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
              kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
              API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
         }
-        _ if cause.starts_with(TOO_SLOW) => SPEED_UP_WEBHOOKS,
+        _ if phrases::is_slow_admission(cause) => SPEED_UP_WEBHOOKS,
         SurgeWrite::Eviction => REPAIR_WEBHOOK,
         _ if has_call_failed => REPAIR_WEBHOOK,
         SurgeWrite::Request => {

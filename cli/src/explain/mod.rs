@@ -5,8 +5,8 @@
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::is_shortfall_message;
 use drydock_drain::explain::{Advice, Explanation, InterceptorPhase, InterceptorProgress, PodEvictionState};
+use drydock_drain::phrases;
 use drydock_drain::plain_names;
 use drydock_drain::times::{ago, until};
 use jiff::Timestamp;
@@ -41,7 +41,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         }
         // Omit the blocker's message if it only gives the numbers of the pod's one PDB. The field "PDB" below has the current
         // numbers.
-        let is_repeated = explanation.budgets.len() == 1 && is_shortfall_message(&blocked.message);
+        let is_repeated = explanation.budgets.len() == 1 && phrases::is_shortfall(&blocked.message);
         if !is_repeated {
             text.quote(&blocked.message);
         }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::nodemaintenance::Stage;
+use drydock_drain::phrases;
 use drydock_drain::plain_names;
-use drydock_drain::plan::WAITING_PREFIX;
 
 use super::{ActiveInterceptor, DrainBlocker, DrainSnapshot, NodeProgress, is_routine};
 use crate::output::counted;
@@ -116,7 +116,7 @@ fn nodes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
 
 /// What a node with no pods left still waits for, such as load balancers.
 fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
-    (node.left == 0 && node.message.starts_with(WAITING_PREFIX)).then_some(&node.message)
+    (node.left == 0 && phrases::is_node_wait(&node.message)).then_some(&node.message)
 }
 
 fn pods_left_line(snapshot: &DrainSnapshot, node: &NodeProgress) -> String {

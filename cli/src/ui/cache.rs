@@ -5,12 +5,12 @@ use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
 use drydock_connect::objects::Reflector;
-use drydock_drain::explain::{Blocked, REJECTION_PREFIX, blocked_since};
+use drydock_drain::explain::{Blocked, blocked_since};
 use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::{cordon_fields, preemption_condition};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
-use drydock_drain::{leaves_last, plain_names};
+use drydock_drain::{phrases, plain_names};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
 use kube::api::ObjectMeta;
@@ -199,8 +199,8 @@ impl Cached for Lean<EvictionRequest> {
         let cause = DrainDeadlines::of(&self.0).and_then(|deadlines| deadlines.stays_because);
         let stay = cause.map(|cause| {
             format!(
-                "{}, since {cause}. If the drain has stopped, start it again.",
-                leaves_last::MESSAGE_PREFIX
+                "{} If the drain has stopped, start it again.",
+                phrases::leaves_last(cause)
             )
         });
         let standing = Standing::of_request(&self.0);
@@ -226,7 +226,7 @@ impl Cached for Lean<EvictionRequest> {
             interceptor: active.map(|name| plain_names::interceptor(name)),
             message: report
                 .map(|one| one.message.as_str())
-                .filter(|message| !message.is_empty() && !message.starts_with(REJECTION_PREFIX))
+                .filter(|message| !message.is_empty() && !phrases::is_rejection(message))
                 .or(stay.as_deref())
                 .map(short)
                 .unwrap_or_default(),

@@ -8,7 +8,6 @@ use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
 };
 pub use drydock_drain::node_record::{NodeRecord, RecordedMaintenance, is_under_maintenance, record};
-pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
 use drydock_drain::scale_down::ScaleDownProtector;
 use drydock_machinery::node_release::{exclusion_changes, is_excluded};
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -272,7 +271,7 @@ mod tests {
             (cordon(Stage::Cordon, ""), false),
             (cordon(Stage::Drain, "Draining"), true),
             (NodeAction::FixMetadata(OutdatedMetadata::default()), true),
-            (cordon(Stage::Drain, DRAINED_MESSAGE), false),
+            (cordon(Stage::Drain, drydock_drain::phrases::DRAINED), false),
             (cordon(Stage::Drain, "Draining"), true),
             (
                 NodeAction::Release {

@@ -1,5 +1,6 @@
 //! A pod condition, reduced to the fields that the pod cache keeps.
 
+use drydock_drain::phrases::LEAVES_SERVICES;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 
@@ -7,9 +8,6 @@ use serde::Deserialize;
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 /// The reason of `DisruptionTarget` on a victim of preemption.
 pub const PREEMPTION_REASON: &str = "PreemptionByScheduler";
-
-/// The message of the condition Ready on a pod that Drydock has marked unready.
-pub const LEAVES_SERVICES: &str = "Drydock takes the pod out of its Services before evicting it.";
 
 /// A condition of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

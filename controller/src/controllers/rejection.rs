@@ -1,9 +1,8 @@
 //! Builds the message about a failed eviction, for the status of an EvictionRequest. The message goes into the entry of the
 //! interceptor that called the eviction API. Pure functions.
 
-use drydock_drain::explain::REJECTION_PREFIX as PREFIX;
+use drydock_drain::phrases;
 
-/// What precedes the cause.
 /// What follows the cause, before the number of failed attempts.
 const SUFFIX: &str = ", number of retries: ";
 /// What precedes the names of the PDBs in the cause.
@@ -15,9 +14,9 @@ const SEPARATOR: &str = ", ";
 #[must_use]
 pub fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
     let suffix = format!("{SUFFIX}{retries}.");
-    let end = cause.floor_char_boundary(max_bytes.saturating_sub(PREFIX.len() + suffix.len()));
+    let end = cause.floor_char_boundary(max_bytes.saturating_sub(phrases::rejection(&suffix).len()));
     let cause = cause.get(..end).unwrap_or_default();
-    format!("{PREFIX}{cause}{suffix}")
+    phrases::rejection(&format!("{cause}{suffix}"))
 }
 
 /// The cause to report when these PDBs have rejected an eviction.

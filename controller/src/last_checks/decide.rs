@@ -22,6 +22,7 @@ use std::fmt;
 use drydock_client::reason::Reason;
 use drydock_drain::busy::DoNotEvict;
 use drydock_drain::leaves_last::LeavesLast;
+use drydock_drain::phrases;
 use jiff::{SignedDuration, Timestamp};
 
 /// How often to recheck a blocked pod. Polling is needed because a change of a hook or of another pod does not always trigger
@@ -178,7 +179,7 @@ impl fmt::Display for EvictionBlocker {
                 f.write_str("Waiting for the deletion of a hook's Job that has not started.")
             }
             Self::ResumedWait(ResumedWait { hook, state, .. }) => {
-                write!(f, "The wait of EvictionHook {hook} has begun again. {state}")
+                f.write_str(&phrases::resumed_wait(hook, state))
             }
             Self::NewDoNotEvict(DoNotEvict { key, until, .. }) => {
                 let until = until.map(|at| format!(", or until {at:.0}")).unwrap_or_default();

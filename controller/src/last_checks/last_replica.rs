@@ -10,8 +10,8 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::{PAUSE, deadlines, is_being_drained};
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::Detachment;
 use drydock_drain::times::is_far_future;
 use jiff::Timestamp;

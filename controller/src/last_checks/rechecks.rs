@@ -18,8 +18,8 @@ use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTE
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::busy::DoNotEvict;
 use drydock_drain::hooks::{self, HookEvaluation, WaitState, slots};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::{self, deadlines};
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::{CAPACITY_WAIT, DEFAULT_TIMEOUT, Detachment};
 use drydock_drain::{plan, pods};
 use jiff::{SignedDuration, Timestamp};

@@ -21,9 +21,9 @@ use super::{
     sentences as text, victims,
 };
 use crate::hints::{CONTROLLER_DOWN, hint};
-use crate::hooks::group::NOT_READY;
 use crate::missing_nodes::MissingNodes;
 use crate::owner::ReplicaSetOwner;
+use crate::phrases;
 use crate::pods::{self, CordonBypass};
 use crate::surge::Detachment;
 use crate::times::until;
@@ -383,7 +383,7 @@ impl PodAdviser<'_> {
         let blocked = self.explanation.blocked.as_ref()?;
         let pod = awaited_pod(self.facts.pod?, blocked, &self.facts.related.neighbours)?;
         let name = pod_fields::name(pod);
-        blocked.message.contains(&format!("{name} {NOT_READY}")).then(|| {
+        phrases::says_not_ready(&blocked.message, name).then(|| {
             with_command(
                 format!("The hook waits for {name} to be ready. See that pod:"),
                 format!("kubectl describe pod {name} -n {}", self.explanation.namespace),

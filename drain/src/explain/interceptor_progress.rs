@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::interceptors::HeartbeatPolicy;
 use crate::node_drain::deadlines;
+use crate::phrases;
 use crate::times::timestamp;
 
 /// How far an interceptor has got with a request.
@@ -154,9 +155,6 @@ pub(super) fn interceptor_progress(
         .collect()
 }
 
-/// How the message of an interceptor begins whose call of the eviction API has failed.
-pub const REJECTION_PREFIX: &str = "Could not evict the pod: ";
-
 /// Whether the status shows that the pod's deletion has begun. The controller keeps its last rejection as the interceptor's
 /// message, but then ends the condition `Blocked`.
 #[must_use]
@@ -168,6 +166,6 @@ pub fn is_accepted(status: &EvictionRequestStatus) -> bool {
         && reports.any(|one| {
             !deadlines::delays_eviction(&one.name)
                 && status.active_interceptors.contains(&one.name)
-                && (one.message.starts_with(REJECTION_PREFIX) || (one.message.is_empty() && has_no_retry))
+                && (phrases::is_rejection(&one.message) || (one.message.is_empty() && has_no_retry))
         })
 }

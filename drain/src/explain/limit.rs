@@ -8,8 +8,9 @@ use jiff::Timestamp;
 use super::steps::{Advice, text_only};
 use super::{Explanation, Facts, InterceptorPhase, hooks};
 use crate::node_drain::deadlines;
+use crate::phrases::announced_end;
 use crate::plain_names;
-use crate::surge::{TIMEOUT_ANNOTATION, announced_end};
+use crate::surge::TIMEOUT_ANNOTATION;
 use crate::times::until;
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {

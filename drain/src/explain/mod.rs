@@ -45,9 +45,7 @@ use serde_json::Value;
 pub use self::blocked::Blocked;
 pub use self::cancellation::why_not_cancelable;
 pub use self::hook_failure::{HookFailure, blocked_since};
-pub use self::interceptor_progress::{
-    InterceptorPhase, InterceptorProgress, REJECTION_PREFIX, is_accepted, is_postponed,
-};
+pub use self::interceptor_progress::{InterceptorPhase, InterceptorProgress, is_accepted, is_postponed};
 pub use self::neighbours::neighbour_filter;
 pub(crate) use self::order::{is_drydock, why_it_stays};
 pub use self::replacement::awaited_pod;
@@ -58,7 +56,7 @@ use crate::returned_pods::was_evicted_long_ago;
 use crate::surge::{Detachment, SurgeMode};
 use crate::times::timestamp;
 use crate::workloads::Workloads;
-use crate::{leaves_last, pod_fields, pods, taints};
+use crate::{phrases, pod_fields, pods, taints};
 
 /// What is known about a pod. The pod's name comes from `pod`, or else from `request`.
 #[derive(Debug, Clone, Copy)]
@@ -261,9 +259,7 @@ impl Explanation {
         self.next_attempt = None;
         for turn in &mut self.turns {
             if !deadlines::delays_eviction(&turn.name)
-                && [REJECTION_PREFIX, leaves_last::MESSAGE_PREFIX]
-                    .iter()
-                    .any(|start| turn.message.starts_with(start))
+                && (phrases::is_rejection(&turn.message) || phrases::is_leaves_last(&turn.message))
             {
                 turn.message.clear();
             }

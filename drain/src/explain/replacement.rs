@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Event, Pod};
 
 use super::steps::{Advice, text_only, with_command};
 use super::{Blocked, Explanation, Facts, PodEvictionState};
+use crate::phrases;
 use crate::surge::{Detachment, SURGE_ANNOTATION, controller_of};
 use crate::{pod_fields, shell};
 
@@ -26,12 +27,8 @@ pub fn awaited_pod<'a>(pod: &Pod, blocked: &Blocked, neighbours: &'a [Pod]) -> O
     let mut unready = neighbours
         .iter()
         .filter(|other| other.metadata.namespace == pod.metadata.namespace && !pod_fields::is_ready(other));
-    let is_named = |other: &&Pod| {
-        blocked
-            .message
-            .split(' ')
-            .any(|word| word == pod_fields::name(other))
-    };
+    let is_named =
+        |other: &&Pod| phrases::pod_names(&blocked.message).any(|word| word == pod_fields::name(other));
     unready.clone().find(is_named).or_else(|| {
         let detachment = Detachment::of(&pod.metadata)?;
         unready.find(|other| detachment.is_replacement(&other.metadata))

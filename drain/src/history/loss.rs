@@ -14,12 +14,10 @@ use super::drained_node::DrainedNode;
 use super::outcome::{Outcome, PodOutcome};
 use super::record::{DrainRecord, Harm, History, WorkloadEffect};
 use super::workload::WorkloadRef;
+use crate::phrases;
 
 /// How many indirect outages of one workload a drain records separately. In a crash loop, the oldest are merged.
 const MAX_INDIRECT_OUTAGES: usize = 3;
-
-/// What comes before the preemptor's workload in the message of a loss.
-const PREEMPTOR_PREFIX: &str = ", where a pod of ";
 
 /// A workload that a drain may have affected.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -100,10 +98,7 @@ impl History {
             None => return false,
         };
         let message = if is_by_replacement {
-            format!(
-                "The pod ran on {}{PREEMPTOR_PREFIX}{} needed room.",
-                loss.node, affected.workload
-            )
+            phrases::with_preemptor(&format!("The pod ran on {}", loss.node), &affected.workload)
         } else {
             format!("The pod ran on {}.", loss.node)
         };
@@ -139,13 +134,7 @@ impl History {
 impl Harm {
     /// The message for the workload's owners, who must not learn the names in other namespaces.
     pub(super) fn message_for_owners(&self) -> String {
-        let message = &self.pod_outcome.message;
-        match message.split_once(PREEMPTOR_PREFIX) {
-            Some((start, preemptor)) if !preemptor.starts_with(&format!("{}/", self.workload.namespace)) => {
-                format!("{start}{PREEMPTOR_PREFIX}another namespace needed room.")
-            }
-            _ => message.clone(),
-        }
+        phrases::without_foreign_preemptor(&self.pod_outcome.message, &self.workload.namespace)
     }
 }
 

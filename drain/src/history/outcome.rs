@@ -9,9 +9,9 @@ use drydock_machinery::excerpt;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::interceptor_outcome::InterceptorOutcome;
 use crate::leaves_last::describe_past_wait;
 use crate::node_drain::deadlines;
+use crate::phrases::InterceptorOutcome;
 use crate::pods::is_application_interceptor;
 
 /// How much of an interceptor's message is kept.

@@ -20,11 +20,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::phrases::{NOT_READY, pod_state};
 use crate::surge::controller_of;
 
-/// The words after the name of an unready member in a message. They must not change, because released versions of
-/// `kubectl drydock explain` search messages for them.
-pub(crate) const NOT_READY: &str = "is not ready";
 /// How many unavailable members a message names.
 const MAX_NAMED_MEMBERS: usize = 3;
 /// A slot does not wait for the replacement of a pod whose controller has one of these kinds. A Job may need no further pod, and
@@ -302,9 +300,9 @@ impl Shortfall<'_> {
         if let Some(new) = self.unready.pop_if(|one| Some(one.created) >= since(slot)) {
             self.unnamed.retain(|one| one.uid != new.uid);
             return Some(if new.name == slot.pod {
-                format!("{} {NOT_READY} yet after it was recreated", new.name)
+                format!("{} yet after it was recreated", pod_state(new.name, NOT_READY))
             } else {
-                format!("{} {NOT_READY}, and replaces {}", new.name, slot.pod)
+                format!("{}, and replaces {}", pod_state(new.name, NOT_READY), slot.pod)
             });
         }
         self.missing = self.missing.checked_sub(1)?;
@@ -312,8 +310,9 @@ impl Shortfall<'_> {
             && let Some(other) = self.unnamed.pop()
         {
             return Some(format!(
-                "{} {NOT_READY}, so the slot of {} is not free yet",
-                other.name, slot.pod
+                "{}, so the slot of {} is not free yet",
+                pod_state(other.name, NOT_READY),
+                slot.pod
             ));
         }
         self.uncreated = self.uncreated.saturating_sub(1);
@@ -446,7 +445,7 @@ impl HookGroup {
 
     fn add_member(&mut self, member: &HookGroupMember<'_>, state: &str) {
         self.counted.insert(member.uid.to_owned());
-        self.add(member.zone, format!("{} {state}", member.name), 1);
+        self.add(member.zone, pod_state(member.name, state), 1);
     }
 
     fn add(&mut self, zone: Option<&str>, clause: String, count: usize) {

@@ -21,7 +21,7 @@ pub use self::evaluation::HookEvaluation;
 pub use self::expression_budget::ExpressionBudget;
 pub use self::ranking::{EvictionRank, EvictionRanking, REQUEST_ARRIVAL_WAIT};
 pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_without_limit};
-use crate::interceptor_outcome::InterceptorOutcome;
+use crate::phrases::{self, InterceptorOutcome};
 use crate::{shell, times};
 
 /// At most this many pods with a slot are named in a sentence.
@@ -160,15 +160,11 @@ pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<Strin
         .then(|| InterceptorOutcome::Skipped.message("the pod has not started"))
 }
 
-fn job_failure_prefix(job: &str) -> String {
-    format!("Job {job} failed: ")
-}
-
 /// The message of a slot whose Job has run and failed.
 #[must_use]
 pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
-    let (prefix, log) = (job_failure_prefix(job), shell::job_log(namespace, job));
-    format!("{prefix}{cause} See: {log}")
+    let log = shell::job_log(namespace, job);
+    phrases::job_failure(job, &format!("{cause} See: {log}"))
 }
 
 /// The command that prints the log of the slot's last Job. `None` if the slot names no Job. Also `None` if the slot has failed
@@ -178,7 +174,7 @@ pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
     let exists = match (&slot.phase, &slot.cause) {
         (Phase::Failed, Some(cause)) => *cause == SlotCause::JobFailed,
         // Earlier releases store no cause, so recognize a failed Job by the message.
-        (Phase::Failed, None) => slot.message.starts_with(&job_failure_prefix(&slot.job)),
+        (Phase::Failed, None) => phrases::is_job_failure(&slot.message, &slot.job),
         _ => !slot.job.is_empty(),
     };
     exists.then(|| shell::job_log(namespace(hook), &slot.job))

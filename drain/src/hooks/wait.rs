@@ -5,7 +5,7 @@ use drydock_machinery::excerpt::cut;
 use jiff::SignedDuration;
 
 use super::HookEvaluation;
-use crate::interceptor_outcome::InterceptorOutcome;
+use crate::phrases::InterceptorOutcome;
 
 /// The state of a hook's `wait` action for one pod. Each string is a status message, in whole sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,9 @@ impl WaitState {
             HookEvaluation::Applies if !is_overdue => {
                 return Self::Waiting(format!("Waiting for {awaited}."));
             }
-            HookEvaluation::Applies => format!("Timed out after {:#} waiting for {awaited}.", timeout(spec)),
+            HookEvaluation::Applies => {
+                InterceptorOutcome::TimedOut.message(format!("{:#} waiting for {awaited}", timeout(spec)))
+            }
             HookEvaluation::Error(cause) => format!("The hook cannot be evaluated: {cause}."),
         };
         // After an evaluation error, keep waiting until the timeout or `ignoreBudgetsAfter` has passed. A typo or a label that is

@@ -21,12 +21,6 @@ use crate::pods::PodProfile;
 pub use crate::busy::DRAIN_LABEL;
 pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
 
-/// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
-pub const DRAINED_MESSAGE: &str = "Drained";
-/// How a node's drain message begins if it says what the node waits for, such as load balancers. Released versions of the kubectl
-/// plugin match this word, so it must not change.
-pub const WAITING_PREFIX: &str = "Waiting";
-
 /// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodTreatment {

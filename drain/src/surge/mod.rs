@@ -53,9 +53,7 @@ pub use self::startup::{StartupTimes, start_time};
 pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
-pub use self::waiting::{
-    ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, WAITS_UNTIL, announced_end, is_start_failure,
-};
+pub use self::waiting::{ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, is_start_failure};
 pub use crate::owner::ReplicaSetOwner;
 
 pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {

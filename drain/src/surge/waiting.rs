@@ -1,7 +1,7 @@
 //! How long a surge waits for a replacement that does not become available. A *surge* starts a pod's replacement before the
 //! eviction.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
 /// How long the Deployment interceptor waits for a replacement that cannot start. It then aborts the surge, unless a
 /// [`FullTimeoutReason`] applies.
@@ -15,22 +15,6 @@ pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 ///
 /// The interceptors do not use this shorter wait if a PDB rejects the eviction, or if the workload sets its own timeout.
 pub const CAPACITY_WAIT: SignedDuration = SignedDuration::from_secs(60);
-
-/// In the status message of an interceptor that waits for a replacement, the words that precede the time at which the wait ends.
-pub const WAITS_UNTIL: &str = "It waits until";
-
-/// Parses the time after [`WAITS_UNTIL`] in an interceptor's status message. The plugin takes that time from the message, because
-/// only the controller has all the facts to compute it.
-#[must_use]
-pub fn announced_end(message: &str) -> Option<Timestamp> {
-    message
-        .rsplit_once(WAITS_UNTIL)?
-        .1
-        .split_whitespace()
-        .next()?
-        .parse()
-        .ok()
-}
 
 /// Why a surge whose replacement cannot start keeps waiting after [`ABORT_AFTER`], up to the surge's timeout. Displays as a
 /// clause.

@@ -1,6 +1,6 @@
 //! Tests that `explain` does not present an ordinary wait as a fault.
 
-use drydock_drain::leaves_last;
+use drydock_drain::phrases;
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn skipping_is_offered_only_for_a_fault_or_a_long_wait() {
 
 #[test]
 fn a_pod_that_leaves_last_in_a_maintenance_is_not_being_evicted() {
-    let report = json!({"name": IMPERATIVE_EVICTION, "message": leaves_last::MESSAGE_PREFIX});
+    let report = json!({"name": IMPERATIVE_EVICTION, "message": phrases::leaves_last("it is pinned")});
     let request = request(2, &json!({"interceptors": [report]}));
     Scene::new(Some(pod(&json!({}))), Some(request)).says(": leaves last\n", "being evicted");
 }

@@ -5,6 +5,7 @@ use std::hash::Hash;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines::has_given_up;
+use drydock_drain::phrases;
 use drydock_drain::plain_names;
 use drydock_drain::pods::is_application_interceptor;
 
@@ -96,8 +97,7 @@ impl Announcer<'_> {
             // slow. The pod's name appears only in `blocked.message`, so try each word of the message as a pod name.
             Reason::ReplacementNotReady => {
                 let namespace = self.request.metadata.namespace.as_deref().unwrap_or_default();
-                let words = blocked.message.split(' ');
-                words
+                phrases::pod_names(&blocked.message)
                     .filter_map(|word| self.context.stores.pods.get(namespace, word))
                     .any(|awaited| !can_start(&awaited) || awaited.status.stuck_reason.is_some())
             }

@@ -25,8 +25,8 @@ use std::time::Duration;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::deadlines::{GAVE_UP_ANNOTATION, delays_eviction};
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 

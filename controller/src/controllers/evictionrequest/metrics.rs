@@ -2,12 +2,12 @@
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_drain::phrases;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 use crate::cache::request::requester_names;
 use crate::cache::stores::Stores;
-use crate::last_checks::{EvictionBlocker, ResumedWait};
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose};
 
 /// The counters of the evictionrequest controller. Get them with `Metrics::of`.
@@ -157,16 +157,7 @@ fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     let hook = hook_name(&active.name).and_then(|name| stores.hooks.get(namespace, name));
     // A hook's wait that has completed can resume just before the eviction. A replica of the controller remembers only the
     // resumed waits that it has found itself, so detect them by the active interceptor's message, which every replica sees.
-    let has_begun_again = |hook: &str| {
-        let wait = ResumedWait {
-            hook: hook.to_owned(),
-            state: String::new(),
-            has_failed: false,
-        };
-        active
-            .message
-            .starts_with(&EvictionBlocker::ResumedWait(wait).to_string())
-    };
+    let has_begun_again = |hook| phrases::is_resumed_wait(&active.message, hook);
     hook.is_some_and(|hook| hook.spec.wait.is_some())
         || status
             .processed_interceptors

@@ -40,7 +40,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines;
-use drydock_machinery::clock::{IN_THE_FUTURE, NOT_NOW};
+use drydock_drain::phrases;
 use drydock_machinery::names::AllowedNames;
 
 use crate::cache::context::Context;
@@ -456,7 +456,7 @@ fn is_clock_skew(error: &Error) -> bool {
             details
                 .causes
                 .iter()
-                .any(|cause| cause.message.contains(NOT_NOW) || cause.message.contains(IN_THE_FUTURE))
+                .any(|cause| phrases::is_clock_skew(&cause.message))
         })
 }
 

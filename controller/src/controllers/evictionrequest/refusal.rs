@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::MAX_MESSAGE_BYTES;
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::shortfall_message;
+use drydock_drain::phrases;
 
 use super::budget::{Budget, KnownBudgets};
 use crate::controllers::rejection;
@@ -149,7 +149,7 @@ impl Refusal {
                 ),
                 None => (
                     Reason::Budget,
-                    shortfall_message(&budget.name, budget.healthy, budget.desired_healthy),
+                    phrases::shortfall(&budget.name, budget.healthy, budget.desired_healthy),
                 ),
             },
             _ => (

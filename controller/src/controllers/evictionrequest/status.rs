@@ -12,8 +12,8 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::reason::Reason;
 use drydock_drain::history::PodOutcome;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::HeartbeatPolicy;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use drydock_connect::objects::Api;
 use drydock_drain::budgets::{self, PdbVerdict};
+use drydock_drain::phrases::LEAVES_SERVICES;
 use drydock_drain::surge::{Detachment, is_backend, lacks_pre_stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Service};
@@ -32,7 +33,6 @@ use super::budget::{Budget, KnownBudgets};
 use super::refusal::Refusal;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::LEAVES_SERVICES;
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, Store};
 use crate::runtime::store_index::{Indexed, Term};

@@ -2,7 +2,7 @@
 //! history must report the reason after a change of leader too.
 
 use clap::{Args as _, FromArgMatches as _};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Deployment};
 
 use super::*;

@@ -58,9 +58,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
 };
-use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
+use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
+use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
 use drydock_drain::request_labels::BRIDGE_MANAGER;
 use drydock_drain::webhooks::AdmissionWebhook;
 use jiff::Timestamp;

@@ -1,7 +1,7 @@
 use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, TAINT_REQUESTER};
 use drydock_client::nodemaintenance::{PodType, STATUS_ANNOTATION};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_machinery::clock::ManualClock;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};

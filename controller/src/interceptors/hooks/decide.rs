@@ -31,7 +31,7 @@ use std::collections::{HashMap, HashSet};
 use drydock_client::evictionhook::{Phase, Slot};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::slots;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use jiff::{SignedDuration, Timestamp};
 
 use super::model::{Decision, Effect, HookPod, HookVerdict, MemberHealth, View};

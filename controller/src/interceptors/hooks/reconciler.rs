@@ -18,7 +18,7 @@ use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::slots;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drydock_connect::objects::Api;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::{self, HPA_INTERCEPTOR, MinReplicasRaise, NoSurgeReason, Peers, TemplateFacts};
 use jiff::Timestamp;
 use kube::Client;

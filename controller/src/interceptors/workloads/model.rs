@@ -13,11 +13,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::EvictionRank;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::{self, InterceptorOutcome};
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
     self, BlockingPdb, CAPACITY_WAIT, Detachment, NoSurgeReason, StartupTimes, SurgeTimeout, TimeoutBasis,
-    WAITS_UNTIL,
 };
 use jiff::{SignedDuration, Timestamp};
 
@@ -372,7 +371,7 @@ impl WaitDescription {
                 unschedulable: Some(why),
                 ..
             }) => {
-                let what = format!("the replacement {name} to be scheduled: {why}");
+                let what = phrases::awaited_pod("replacement", name, format!("be scheduled: {why}"));
                 return Self(Some(Reason::ReplacementUnschedulable), what);
             }
             Some(WorkloadPod {
@@ -380,14 +379,14 @@ impl WaitDescription {
                 stuck_reason: Some(why),
                 ready_since: None,
                 ..
-            }) => format!("the replacement {name} to become ready ({why})"),
+            }) => phrases::awaited_pod("replacement", name, format!("become ready ({why})")),
             Some(WorkloadPod {
                 name,
                 ready_since: None,
                 ..
-            }) => format!("the replacement {name} to become ready"),
+            }) => phrases::awaited_pod("replacement", name, "become ready"),
             Some(WorkloadPod { name, .. }) => {
-                format!("the replacement {name} to stay ready for minReadySeconds")
+                phrases::awaited_pod("replacement", name, "stay ready for minReadySeconds")
             }
         };
         Self(Some(Reason::ReplacementNotReady), what)
@@ -497,10 +496,13 @@ impl SurgeTimer {
         let end = match (since.checked_add(limit), self.deadline) {
             _ if !is_for_replacement || waited < SLOW_AFTER => String::new(),
             (Ok(end), Some(deadline)) if self.now < deadline && deadline < end => {
-                format!(" {WAITS_UNTIL} {deadline:.0} at most, because of the eviction's deadline.")
+                format!(
+                    " {}, because of the eviction's deadline.",
+                    phrases::waits_until(deadline)
+                )
             }
             (Ok(end), _) if why.basis != TimeoutBasis::Unknown => {
-                format!(" {WAITS_UNTIL} {end:.0} at most: {why}.")
+                format!(" {}: {why}.", phrases::waits_until(end))
             }
             _ => String::new(),
         };
@@ -536,8 +538,8 @@ impl SurgeTimer {
             (WorkloadVerdict::Wait(reason, _), Some(end)) if self.now < end => {
                 let what = awaited.1.trim_end_matches('.');
                 let message = format!(
-                    "Waiting for {what}. {WAITS_UNTIL} {end:.0} at most, unless a node is about to have \
-                     room for the replacement."
+                    "Waiting for {what}. {}, unless a node is about to have room for the replacement.",
+                    phrases::waits_until(end)
                 );
                 WorkloadVerdict::Wait(reason, message)
             }

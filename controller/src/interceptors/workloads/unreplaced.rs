@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::deadlines;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Detachment, HPA_INTERCEPTOR, controller_of};
 use prometheus_client::metrics::counter::Counter;
 

@@ -4,9 +4,9 @@ use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
 };
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
+use drydock_drain::phrases::InterceptorOutcome;
 use serde_json::{Value, json};
 
 use super::*;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::leaves_last::DelayReason;
 use drydock_drain::node_drain::deadlines::delays_eviction;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::pods::is_application_interceptor;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};

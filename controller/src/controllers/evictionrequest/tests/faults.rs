@@ -160,7 +160,7 @@ async fn rejected_times_are_told_as_clock_skew() {
     let (controller, received) = with_drydock(&scenario, |request| {
         let conditions = &request.body["status"]["conditions"];
         if conditions.is_null() {
-            let message = &format!("Invalid value: \"x\": {NOT_NOW}");
+            let message = &format!("Invalid value: \"x\": {}", drydock_machinery::clock::NOT_NOW);
             let field = "status.podEvictionStatus.lastAttemptTime";
             let causes =
                 json!({"causes": [{"reason": "FieldValueInvalid", "message": message, "field": field}]});

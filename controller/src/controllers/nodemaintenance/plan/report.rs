@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use drydock_client::nodemaintenance::OWN_POD;
-use drydock_drain::plan::{DRAIN_LABEL, Exemption, SKIP, WAITING_PREFIX};
+use drydock_drain::phrases;
+use drydock_drain::plan::{DRAIN_LABEL, Exemption, SKIP};
 use jiff::Timestamp;
 
 use super::cluster::{Cluster, Maintenance};
@@ -23,7 +24,6 @@ use super::ids::MaintenanceId;
 use super::progress::Progress;
 use super::returning::ReturningController;
 use super::volumes::DetachWait;
-use crate::cache::node_state::DRAINED_MESSAGE;
 use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 use crate::controllers::nodemaintenance::successor::Origin;
 
@@ -34,12 +34,12 @@ const MAX_NAMED: usize = 10;
 
 /// The message of nodes whose pods are gone, during `loadBalancers.delaySeconds`.
 fn load_balancer_message() -> String {
-    format!("{WAITING_PREFIX} for load balancers.")
+    phrases::node_wait("for load balancers")
 }
 
 /// The message of nodes whose pods are gone, while a workload controller may still recreate a pod there despite the cordon.
 fn settling_message() -> String {
-    format!("{WAITING_PREFIX} to see whether evicted pods come back.")
+    phrases::node_wait("to see whether evicted pods come back")
 }
 
 /// The first `MAX_NAMED` names, separated by commas, and how many more there are.
@@ -62,7 +62,7 @@ pub(super) fn node_message(progress: &Progress<'_>, one: NodeProgress<'_>) -> St
         return String::new();
     }
     if one.is_drained() {
-        return DRAINED_MESSAGE.to_owned();
+        return phrases::DRAINED.to_owned();
     }
     if one.awaits_load_balancers().is_some() {
         return load_balancer_message();
@@ -95,7 +95,7 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
         return "No node is selected.".to_owned();
     }
     if nodes.iter().all(NodeProgress::is_out_of_service) {
-        return DRAINED_MESSAGE.to_owned();
+        return phrases::DRAINED.to_owned();
     }
     if only_load_balancers_remain(&nodes) {
         return load_balancer_message();
@@ -144,7 +144,7 @@ fn waiting_for(cluster: &Cluster<'_>, awaited: &BTreeSet<MaintenanceId>) -> Stri
     if awaited.is_empty() {
         return "Draining".to_owned();
     }
-    format!("{WAITING_PREFIX} for {}.", names(cluster, awaited))
+    phrases::node_wait(format!("for {}", names(cluster, awaited)))
 }
 
 /// Status, reason and message of the condition `Drained`.

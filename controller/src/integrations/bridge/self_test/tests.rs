@@ -1,4 +1,5 @@
-use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY};
+use drydock_drain::hints::BRIDGE_PROBE_CAUSE;
+use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;

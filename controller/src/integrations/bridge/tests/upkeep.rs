@@ -183,7 +183,7 @@ async fn the_record_on_a_node_goes_when_its_drain_is_over() {
 async fn when_cluster_autoscaler_has_given_up_a_pod_that_loses_its_replacement_stays() {
     for has_replacement in [true, false] {
         let mut request = for_drainer(Some("cluster-autoscaler"));
-        let message = drydock_drain::interceptor_outcome::InterceptorOutcome::Replaced.message("1 of 1");
+        let message = drydock_drain::phrases::InterceptorOutcome::Replaced.message("1 of 1");
         let surge = &request["status"]["activeInterceptors"][0];
         request["status"]["interceptors"] =
             json!([{"name": surge, "completionTime": at(0), "message": message}]);

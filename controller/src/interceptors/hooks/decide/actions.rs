@@ -6,7 +6,7 @@
 use drydock_client::evictionhook::{Phase, Slot, SlotCause};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::{WaitState, slots};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -233,10 +233,8 @@ impl<'a> HookRound<'a> {
             _ => String::new(),
         };
         if !self.is_future(deadline) {
-            let message = format!(
-                "Timed out after {:#} waiting for status 200.{answer}",
-                self.timeout()
-            );
+            let awaited = format!("{:#} waiting for status 200", self.timeout());
+            let message = InterceptorOutcome::TimedOut.message(awaited) + &answer;
             return self.fail(slot, state, SlotCause::TimedOut, &message);
         }
         self.wake_at(Some(deadline));

@@ -16,7 +16,7 @@ use drydock_client::evictionhook::{MAX_SLOTS, Phase, Slot, hook_name};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::group::{GroupInput, HookGroup};
 use drydock_drain::hooks::{EvictionRank, REQUEST_ARRIVAL_WAIT, waits_for_slot_without_limit};
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::DEFAULT_TIMEOUT;
 use jiff::{SignedDuration, Timestamp};
 

@@ -41,7 +41,7 @@
 use std::collections::HashSet;
 
 use drydock_client::reason::Reason;
-use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::phrases::{self, InterceptorOutcome};
 use drydock_drain::surge::{
     ABORT_AFTER, Detachment, NoSurgeReason, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod,
 };
@@ -615,7 +615,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             {
                 WaitDescription(
                     Some(Reason::ReplacementNotReady),
-                    format!("the older replica {} to become available", older.name),
+                    phrases::awaited_pod("older replica", &older.name, "become available"),
                 )
             }
             (pod, _) => WaitDescription::replacement(pod),

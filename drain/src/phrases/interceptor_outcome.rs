@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn the_messages_that_releases_stored_keep_their_meaning() {
         let stored: BTreeMap<String, Vec<String>> =
-            serde_json::from_str(include_str!("../../tests/fixtures/0.4.0/endings.json")).unwrap();
+            serde_json::from_str(include_str!("../../../tests/fixtures/0.4.0/endings.json")).unwrap();
         for (expected, messages) in &stored {
             for message in messages {
                 let read = InterceptorOutcome::of_message(message)
