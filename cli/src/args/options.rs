@@ -108,9 +108,12 @@ pub struct DrainOptions {
     pub kubectl: KubectlFlags,
 }
 
+/// The heading of [`KubectlFlags`] in the help.
+pub(super) const KUBECTL_HEADING: &str = "Flags of kubectl drain (each implies --kubectl-compatible)";
+
 /// The flags of `kubectl drain`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Flags of kubectl drain (each implies --kubectl-compatible)")]
+#[command(next_help_heading = KUBECTL_HEADING)]
 pub struct KubectlFlags {
     /// Also evict pods without a controller.
     #[arg(long, optional_switch())]

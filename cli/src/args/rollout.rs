@@ -225,7 +225,7 @@ fn for_rollouts(flag: Arg) -> Arg {
         "entry_timeout" => flag.help(
             "If nothing but PDBs has blocked a step of the drain plan for this long, start the next step early [default: 30s]",
         ),
-        _ if flag.get_help_heading().is_some_and(|heading| heading.contains("kubectl drain")) => flag.hide(true),
+        _ if flag.get_help_heading() == Some(super::options::KUBECTL_HEADING) => flag.hide(true),
         _ => flag,
     }
 }

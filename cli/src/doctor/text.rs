@@ -7,7 +7,8 @@ use crate::terminal::{Colour, TextStyle, printable, wrap_untrusted};
 
 /// The width of each of the first two columns: the status, and the name of the check.
 const COLUMN: usize = 13;
-const NO_FAILURE: &str = "No check failed";
+const NOT_ALL_CHECKED: &str =
+    "No check failed, but not everything was checked. A cluster administrator can run the remaining checks.";
 
 /// Renders one entry per finding, and then a summary line. Commands are never wrapped.
 pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String {
@@ -84,9 +85,7 @@ fn summary(report: &Report) -> String {
         (_, Status::NotChecked) if is_unprotected => {
             "Drydock does not protect every drain: see the warnings. A cluster administrator can run the remaining checks."
         }
-        (_, Status::NotChecked) => {
-            "No check failed, but not everything was checked. A cluster administrator can run the remaining checks."
-        }
+        (_, Status::NotChecked) => NOT_ALL_CHECKED,
         _ if is_unprotected => "Drydock runs, but does not protect every drain: see the warnings.",
         (_, Status::Warning) if is_proven => "Drydock is healthy, with warnings.",
         (_, Status::Warning) => "Drydock runs, with warnings.",
@@ -102,7 +101,7 @@ fn summary(report: &Report) -> String {
     }));
     if report.status != Status::Failed {
         if !report.untried.is_empty() {
-            sentences.extend((!verdict.starts_with(NO_FAILURE)).then(|| format!("{NO_FAILURE}.")));
+            sentences.extend((verdict != NOT_ALL_CHECKED).then(|| "No check failed.".to_owned()));
             sentences.push(format!("Not tried: {}.", report.untried.join("; ")));
         }
         sentences.extend(report.reached_limit.clone());

@@ -42,9 +42,8 @@ macro_rules! outcomes {
                 match self { $(Self::$name => $labels,)* }
             }
 
-            /// What happened, as a phrase for users.
-            #[must_use]
-            pub const fn phrase(self) -> &'static str {
+            /// What happened, as a phrase for users. `{step}` stands for the hook or the interceptor.
+            const fn phrase(self) -> &'static str {
                 match self { $(Self::$name => $phrase,)* }
             }
         }
@@ -60,11 +59,11 @@ const UNKNOWN: (&str, &str) = ("unknown", "");
 
 outcomes! {
     Surged: ("surged", ""), "a replacement was ready before the eviction";
-    HandedOver: NOT_ELIGIBLE, "the pod was removed after its hook";
+    HandedOver: NOT_ELIGIBLE, "the pod was removed after its {step}";
     SurgeAborted: ("surge_aborted", ""), "the replacement pod could not start";
     SurgeTimedOut: ("surge_timed_out", ""), "the replacement pod was not ready in time";
     SurgeFailed: OTHER, "the surge (starting a replacement first) failed";
-    HookFailed: ("hook_failed", ""), "its hook failed or timed out";
+    HookFailed: ("hook_failed", ""), "its {step} failed or timed out";
     Deadline: ("deadline", ""), "the drain reached its time limit first";
     Bypassed: BYPASSED, "not protected: the pod was removed before its interceptors were done";
     Deleted: BYPASSED, "not protected: the pod was deleted, not evicted";
@@ -86,7 +85,7 @@ outcomes! {
     NotSurged: OTHER, "the pod was not replaced before its eviction";
     Preempted: UNKNOWN, "its pod was preempted";
     Unready: UNKNOWN, "its pod stopped being ready";
-    HandingOver: UNKNOWN, "its pod stopped being ready during its hook";
+    HandingOver: UNKNOWN, "its pod stopped being ready during its {step}";
     Relabeled: UNKNOWN, "the labels of its pod changed";
     NodeDown: UNKNOWN, "the node of its pod stopped being ready";
     Removed: UNKNOWN, "its pod on another node was removed";
@@ -293,29 +292,31 @@ impl PodOutcome {
         };
         let hook = match self.hook {
             HookResult::Failed if self.outcome != HookFailed => HookFailed.phrase(),
-            HookResult::NotRun => "its hook was not run",
-            HookResult::Unfinished => "its hook did not finish",
-            HookResult::None | HookResult::Completed | HookResult::Failed => return self.reworded(main),
+            HookResult::NotRun => "its {step} was not run",
+            HookResult::Unfinished => "its {step} did not finish",
+            HookResult::None | HookResult::Completed | HookResult::Failed => return self.with_step(main),
         };
-        self.reworded(&format!("{main}; {hook}"))
+        self.with_step(&format!("{main}; {hook}"))
     }
 
-    /// Replaces "its hook" by "its interceptor" in the phrase if `is_interceptor` is set. Hooks and other programs' interceptors
-    /// share the same outcomes.
-    fn reworded(&self, phrase: &str) -> String {
-        if self.is_interceptor {
-            phrase.replace("its hook", "its interceptor")
-        } else {
-            phrase.to_owned()
-        }
+    /// Fills in the phrase's `{step}`. Hooks and other programs' interceptors share the same outcomes.
+    fn with_step(&self, phrase: &str) -> String {
+        phrase.replace(
+            "{step}",
+            if self.is_interceptor {
+                "interceptor"
+            } else {
+                "hook"
+            },
+        )
     }
 
     /// The outcome's name and its cause, as a sentence for the message of a request's `Evicted` condition.
     #[must_use]
     pub fn sentence(&self) -> String {
         if (self.outcome, self.hook) == (Outcome::Bypassed, HookResult::Unfinished) {
-            return self.reworded(
-                "Bypassed: the pod was removed during its hook, as when a CI runner deletes its finished pod.",
+            return self.with_step(
+                "Bypassed: the pod was removed during its {step}, as when a CI runner deletes its finished pod.",
             );
         }
         format!("{:?}: {}.", self.outcome, self.cause(None))
