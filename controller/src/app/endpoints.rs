@@ -39,7 +39,7 @@ impl Respond for Endpoints {
     }
 
     fn is_in_service(&self) -> bool {
-        self.health.why_not_ready().is_none() && !self.pod.is_terminating()
+        self.health.why_not_ready().is_empty() && !self.pod.is_terminating()
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::stores::Stores;
+use crate::cache::unfit::Unfit;
 use crate::registry::ReadyGrace;
 use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::metrics::Metrics;
@@ -58,10 +59,10 @@ impl Health {
         }
     }
 
-    /// Why the readiness probe should fail; `None` if the process is ready.
-    pub(super) fn why_not_ready(&self) -> Option<String> {
+    /// Why the readiness probe should fail; empty if the process is ready.
+    pub(super) fn why_not_ready(&self) -> Vec<Unfit> {
         if self.shutdown.is_cancelled() {
-            return Some("shutting down".to_owned());
+            return vec![Unfit::new("shutting down")];
         }
         self.stores
             .not_serving(self.grace.get(), self.grace.is_server_down())
@@ -80,18 +81,12 @@ impl Health {
         }
         match path {
             "/livez" => (StatusCode::OK, TEXT, "ok".to_owned()),
-            "/readyz" | "/healthz" => match self.why_not_ready() {
-                None => (StatusCode::OK, TEXT, "ok".to_owned()),
-                Some(text) => {
-                    // Anybody may ask, and the cause after a colon can name objects. The log has it.
-                    let lines = text
-                        .lines()
-                        .map(|line| line.split_once(": ").map_or(line, |(what, _)| what));
-                    (
-                        StatusCode::SERVICE_UNAVAILABLE,
-                        TEXT,
-                        lines.flat_map(|line| [line, "\n"]).collect(),
-                    )
+            "/readyz" | "/healthz" => match self.why_not_ready().as_slice() {
+                [] => (StatusCode::OK, TEXT, "ok".to_owned()),
+                reasons => {
+                    // Anybody may ask, so the causes are left to the log.
+                    let lines = reasons.iter().flat_map(|one| [one.what.as_str(), "\n"]);
+                    (StatusCode::SERVICE_UNAVAILABLE, TEXT, lines.collect())
                 }
             },
             "/metrics" => {
@@ -165,7 +160,7 @@ mod tests {
         stores
             .nodes
             .health()
-            .failed("nodes is forbidden (403)".to_owned());
+            .failed("nodes is forbidden:\nsecret (403)".to_owned());
         assert_eq!(ready().0, StatusCode::OK, "a server may be restarting");
         tokio::time::advance(Duration::from_secs(12)).await;
         let (status, _, text) = ready();
@@ -210,10 +205,10 @@ mod tests {
             .health()
             .failed("unavailable (503)".to_owned());
         tokio::time::advance(Duration::from_hours(1)).await;
-        assert_eq!(health.why_not_ready(), None);
+        assert_eq!(health.why_not_ready(), []);
         stores.namespaces.health().failed("forbidden (403)".to_owned());
         tokio::time::advance(grace.get()).await;
-        assert!(health.why_not_ready().unwrap().contains("namespaces"));
+        assert!(health.why_not_ready()[0].what.contains("namespaces"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -26,4 +26,5 @@ pub mod scheduling;
 pub mod selectors;
 pub(crate) mod server_pods;
 pub mod stores;
+pub mod unfit;
 pub mod watch_metrics;

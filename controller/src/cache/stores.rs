@@ -41,6 +41,7 @@ use crate::cache::outcomes::Outcomes;
 use crate::cache::pod::Pod;
 use crate::cache::request;
 use crate::cache::selectors::Selectors;
+use crate::cache::unfit::Unfit;
 use crate::runtime::api::Clients;
 use crate::runtime::informer::{Informer, Object, Store, Watch};
 use crate::runtime::recovery::{ServerRecovery, WatchImportance};
@@ -278,7 +279,7 @@ impl Stores {
     }
 
     /// Why the process should fail its readiness probe, and so leave its Service: an initial list is still awaited, or an
-    /// essential watch has failed for `grace`.
+    /// essential watch has failed for `grace`. Empty if the process is ready.
     ///
     /// Time in which kube-apiserver is down does not count towards `grace`. Nobody can evict a pod then. The kubelet could report
     /// this process's pod unready only once kube-apiserver is back, so the pod would leave the Service just when evictions
@@ -287,7 +288,7 @@ impl Stores {
     /// `is_server_down` says that drydock-apiserver is down for all replicas. Failing watches of that server's kinds are then
     /// ignored.
     #[must_use]
-    pub fn not_serving(&self, grace: Duration, is_server_down: bool) -> Option<String> {
+    pub fn not_serving(&self, grace: Duration, is_server_down: bool) -> Vec<Unfit> {
         let drydock_kinds = [
             self.requests.resource(),
             self.maintenances.resource(),
@@ -300,31 +301,40 @@ impl Stores {
     /// Why the caches are not fit to act on, as a message; `None` if they are. `grace` is how long an essential watch may fail.
     #[must_use]
     pub fn not_ready(&self, grace: Duration) -> Option<String> {
-        self.why_unfit(grace, |watch| watch.state().failure())
+        let reasons = self.why_unfit(grace, |watch| watch.state().failure());
+        (!reasons.is_empty()).then(|| {
+            reasons
+                .iter()
+                .map(Unfit::to_string)
+                .collect::<Vec<_>>()
+                .join("\n")
+        })
     }
 
-    fn why_unfit(
-        &self,
-        grace: Duration,
-        failure: impl Fn(&dyn Watch) -> Option<WatchFailure>,
-    ) -> Option<String> {
+    fn why_unfit(&self, grace: Duration, failure: impl Fn(&dyn Watch) -> Option<WatchFailure>) -> Vec<Unfit> {
         let failing = self.collect(|watch, importance| {
             let failure = (importance == WatchImportance::Essential).then(|| failure(watch))??;
             Some((watch.resource(), failure))
         });
-        let failing: Vec<String> = failing
+        let failing: Vec<Unfit> = failing
             .into_iter()
             .filter(|(_, failure)| failure.lasting >= grace)
-            .map(|(kind, failure)| {
-                let (seconds, cause) = (failure.lasting.as_secs(), failure.cause);
-                format!("the watch of {kind} has failed for {seconds} s: {cause}")
+            .map(|(kind, failure)| Unfit {
+                what: format!(
+                    "the watch of {kind} has failed for {} s",
+                    failure.lasting.as_secs()
+                ),
+                cause: Some(failure.cause),
             })
             .collect();
-        if !failing.is_empty() {
-            return Some(failing.join("\n"));
-        }
         let unsynced = self.unsynced();
-        (!unsynced.is_empty()).then(|| format!("waiting for the initial list of {}", unsynced.join(", ")))
+        if !failing.is_empty() || unsynced.is_empty() {
+            return failing;
+        }
+        vec![Unfit::new(format!(
+            "waiting for the initial list of {}",
+            unsynced.join(", ")
+        ))]
     }
 
     /// Waits until nothing is [unsynced](Self::unsynced). The leader starts its controllers only after that.
@@ -585,14 +595,14 @@ mod tests {
                 assert!(stores.not_ready(GRACE).is_some() && !stores.is_current());
                 assert!(stores.watch_failed_for(GRACE).now_or_never().is_some());
                 for _ in 0..120 {
-                    assert_eq!(stores.not_serving(GRACE, false), None);
+                    assert_eq!(stores.not_serving(GRACE, false), []);
                     fail(&stores, answer.or(silence));
                     if answer.is_none() {
                         stores.note_review();
                     }
                     advance(Duration::from_secs(1)).await;
                 }
-                assert!(stores.not_serving(GRACE, false).is_some());
+                assert!(!stores.not_serving(GRACE, false).is_empty());
                 stores.collect(|watch, _| {
                     watch.state().opened();
                     None::<()>
@@ -613,7 +623,7 @@ mod tests {
         for (pause, has_failed) in [(15, false); 10].into_iter().chain([(140, true)]) {
             stores.pods.health().received();
             advance(Duration::from_secs(pause)).await;
-            assert_eq!(stores.not_serving(GRACE, false).is_some(), has_failed);
+            assert_eq!(!stores.not_serving(GRACE, false).is_empty(), has_failed);
             assert_eq!(
                 stores.watch_failed_for(GRACE).now_or_never().is_some(),
                 has_failed

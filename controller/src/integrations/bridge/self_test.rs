@@ -163,7 +163,7 @@ impl SelfTest {
         let (stores, grace) = (&self.context.stores, &self.grace);
         self.fence.is_open()
             && self.pod.is_in_service()
-            && stores.not_serving(grace.get(), grace.is_server_down()).is_none()
+            && stores.not_serving(grace.get(), grace.is_server_down()).is_empty()
     }
 
     fn report_untested(&self, probed: &ProbeResult, time: Option<Duration>, noted: &mut Option<String>) {
