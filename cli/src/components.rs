@@ -1,9 +1,14 @@
-//! Accessors for the pods of Drydock's components: their image, flags and start time.
+//! The names of Drydock's components, and accessors for their pods: their image, flags and start time.
 
 use drydock_drain::pod_fields::label;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
+/// The namespace in which the manifests install Drydock.
+pub(crate) const DEFAULT_NAMESPACE: &str = "drydock-system";
+/// The name of the bridge's webhook configuration.
+pub(crate) const WEBHOOK: &str = "drydock-eviction-bridge";
+pub(crate) const SERVER: &str = "drydock-apiserver";
 /// The label that names an application, such as a component of Drydock.
 pub(crate) const NAME_LABEL: &str = "app.kubernetes.io/name";
 

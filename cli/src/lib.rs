@@ -44,6 +44,7 @@ pub mod progress;
 mod report;
 mod restored;
 mod rollout;
+mod rollout_counts;
 mod same_cluster;
 mod selectors;
 mod standing;

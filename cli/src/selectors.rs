@@ -7,6 +7,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 
 use crate::error::Error;
 
+/// The label that Kubernetes sets on every namespace. Its value is the namespace's name. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/namespace/strategy.go>.
+pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
+
+/// Whether a selector of namespaces uses only the name label, so that it can be evaluated without reading a namespace.
+pub(crate) fn is_by_name(selector: &Selector) -> bool {
+    let mut requirements = selector.requirements().iter();
+    requirements.all(|one| one.key() == NAMESPACE_LABEL)
+}
+
 /// Parses `--selector` into a node selector. An empty selector is an error.
 pub(crate) fn nodes_by_labels(text: &str) -> Result<NodeSelector, Error> {
     let match_expressions = expressions("--selector", text)?;

@@ -33,6 +33,7 @@ use super::tolerant_reader::TolerantReader;
 use super::{bridge_probe, installation, opt_ins, report};
 use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
+use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
 use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::network::{self, NetworkFacts, Probe};
@@ -40,9 +41,8 @@ use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, re
 use crate::doctor::rehearsal::Rehearsal;
 use crate::doctor::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
 use crate::doctor::{
-    API_SERVICES, AUTHENTICATION, AnyWebhookConfig, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, INSTALLER,
-    Prerequisites, Read, SERVER, Status, WEBHOOK, WebhookFeature, Workload, cordon_probe, diagnose,
-    keep_causes, rejected_login, text,
+    API_SERVICES, AUTHENTICATION, AnyWebhookConfig, ETCD_CLIENT, Facts, INSTALLER, Prerequisites, Read,
+    Status, WebhookFeature, Workload, cordon_probe, diagnose, keep_causes, rejected_login, text,
 };
 use crate::error::Error;
 use crate::output::print_with_verdict;

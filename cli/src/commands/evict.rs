@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::explain::{explain_one, one_line};
-use super::follow::Frame;
+use super::frame::Frame;
 use super::installation;
 use super::interrupt::within;
 use super::poll_pause::PollPause;

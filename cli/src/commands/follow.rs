@@ -11,6 +11,7 @@ use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
+use super::frame::Frame;
 use super::installation;
 use super::intercepted::{hook_hints, intercepted, keep_earlier};
 use super::interrupt::within;
@@ -26,7 +27,7 @@ use crate::output::print;
 use crate::progress::history::ProgressHistory;
 use crate::progress::{DrainSnapshot, lines, screen};
 use crate::report::ReportSubject;
-use crate::terminal::{Terminal, note, printable, shown_lines};
+use crate::terminal::{Terminal, note, printable};
 
 /// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -95,33 +96,6 @@ impl DrainGoal {
             ))),
             Self::Gone | Self::Drained => Ok(false),
         }
-    }
-}
-
-/// A block of lines on the terminal that is redrawn in place.
-#[derive(Debug, Default)]
-pub(super) struct Frame {
-    lines: usize,
-}
-
-impl Frame {
-    /// Replaces what was drawn before.
-    pub(super) fn draw(&mut self, lines: &[String]) -> Result<(), Error> {
-        let mut text = String::new();
-        if self.lines > 0 {
-            // Move the cursor up to the frame's first line, and clear the screen from there.
-            text.push_str("\u{1b}[");
-            text.push_str(&self.lines.to_string());
-            text.push_str("A\r\u{1b}[J");
-        }
-        for line in lines {
-            text.push_str(line);
-            text.push('\n');
-        }
-        // Count the lines as the terminal shows them: a suggested command may be wider than the terminal, and then wraps.
-        let (columns, _) = Terminal::size();
-        self.lines = lines.iter().map(|line| shown_lines(line, columns)).sum();
-        print(&text)
     }
 }
 

@@ -19,11 +19,11 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use crate::api::Session;
+use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
 pub(super) use crate::controller::lease_namespace;
 use crate::controller::{CONTROLLER, ControllerLiveness};
-use crate::doctor::bridge::{NAMESPACE_LABEL, is_by_name};
-use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
+use crate::selectors::{NAMESPACE_LABEL, is_by_name};
 use crate::{components, other_drains};
 
 /// The namespace and name of drydock-apiserver's Service, from the `APIService`.

@@ -10,6 +10,7 @@ mod end;
 mod evict;
 mod explain;
 mod follow;
+mod frame;
 mod installation;
 mod intercepted;
 mod interceptors;

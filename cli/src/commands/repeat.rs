@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::follow::Frame;
+use super::frame::Frame;
 use super::wait::{Poller, REPEAT};
 use crate::api::Session;
 use crate::error::Error;

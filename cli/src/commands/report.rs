@@ -25,12 +25,12 @@ use super::interrupt::within;
 use super::wait::{Poller, REPEAT};
 use crate::api::Session;
 use crate::args::{Format, ReportFlags};
+use crate::components::DEFAULT_NAMESPACE;
 use crate::controller::{ControllerLiveness, DOCTOR};
-use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
 use crate::output::print_as_or;
 use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
-use crate::rollout;
+use crate::rollout_counts;
 use crate::terminal::{Terminal, note, printable};
 
 /// The timeout for reading the history at the end of a drain.
@@ -77,7 +77,7 @@ pub(super) async fn run(
     let report = &report;
     print_as_or(flags.output, &Output { report, counts }, || {
         let is_wide = flags.output == Some(Format::Wide);
-        let progress = counts.map(|counts| format!("Rollout: {}.\n", rollout::text::counts(&counts)));
+        let progress = counts.map(|counts| format!("Rollout: {}.\n", rollout_counts::counts(&counts)));
         progress.unwrap_or_default()
             + &text::render(report, is_wide, Terminal::size().0, Terminal::detect().colour)
     })

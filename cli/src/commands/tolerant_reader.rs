@@ -24,8 +24,8 @@ use serde::Deserialize;
 
 use super::installation;
 use crate::api::{ApiKind, Session, is_served};
+use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::concurrent::try_flat;
-use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::unread::{UnreadReason, UnreadResource, UnreadResources};
 

@@ -20,11 +20,9 @@ use crate::components;
 use crate::controller::CONTROLLER;
 use crate::error::Error;
 use crate::output::abridged;
+use crate::selectors::is_by_name;
 
 pub(super) const CHECK: Check = Check("Bridge");
-/// The label that Kubernetes sets on every namespace. Its value is the namespace's name. See
-/// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/namespace/strategy.go>.
-pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// The preferred namespaces for the probe: every cluster has them, and tenants usually do not control their admission policies.
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 /// In how many namespaces the probe is sent at most, if admission denies it in the first.
@@ -56,12 +54,6 @@ pub(crate) fn excludes(facts: &Facts, name: &str) -> bool {
 /// Whether one of the bridge's webhooks has this name.
 pub(crate) fn is_named(facts: &Facts, name: &str) -> bool {
     webhook(facts).is_some_and(|webhook| webhook.name == name)
-}
-
-/// Whether the selector uses only the name label, so that it can be evaluated without reading a namespace.
-pub(crate) fn is_by_name(selector: &Selector) -> bool {
-    let mut requirements = selector.requirements().iter();
-    requirements.all(|one| one.key() == NAMESPACE_LABEL)
 }
 
 /// The namespaces in which to probe the bridge, best first. The webhook's selector matches each of them.

@@ -62,15 +62,12 @@ pub(crate) use self::aggregation::AUTHENTICATION;
 pub(crate) use self::causes::keep_causes;
 pub(crate) use self::nodes::cordon_probe;
 use crate::components;
+use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::terminal::quoted;
 
-/// The namespace in which the manifests install Drydock.
-pub(crate) const DEFAULT_NAMESPACE: &str = "drydock-system";
 pub(crate) const API_SERVICES: [&str; 2] = [API_SERVICE, "v1alpha1.coordination.k8s.io"];
-pub(crate) const WEBHOOK: &str = "drydock-eviction-bridge";
-pub(crate) const SERVER: &str = "drydock-apiserver";
 pub(crate) const INSTALLER: &str = "drydock-installer";
 const ETCD: &str = "drydock-etcd";
 /// The Secret with which servers authenticate to etcd.

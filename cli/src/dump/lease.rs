@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::api::Objects;
+use crate::components::DEFAULT_NAMESPACE;
 use crate::components::NAME_LABEL;
 use crate::controller::{CONTROLLER, lease_namespace};
-use crate::doctor::DEFAULT_NAMESPACE;
 
 /// When the controller last renewed its Lease.
 pub(super) fn last_renewal(objects: &Objects, pods: &[PackedPod]) -> Option<Timestamp> {

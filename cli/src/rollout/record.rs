@@ -14,8 +14,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use super::text::{counts, reason_of};
+use super::text::reason_of;
 use crate::output::counted;
+use crate::rollout_counts::counts;
 use crate::table::table;
 use crate::terminal::printable;
 

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use super::advice::RolloutExplanation;
 use super::progress::{RolloutProgress, RolloutState};
 use crate::explain::FieldWriter;
+use crate::rollout_counts::{counts, done_and_untriggered};
 use crate::table::table;
 use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};
 
@@ -268,38 +269,6 @@ pub(crate) fn overview(all: &[RolloutProgress], now: Timestamp, is_wide: bool) -
 pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
     let left = until(at, now).map_or_else(|| "now".to_owned(), |left| format!("in {left}"));
     format!("{}, {left}", at.strftime("%a %Y-%m-%d %H:%M UTC"))
-}
-
-/// How many nodes are done, without those that still match the trigger after their action.
-fn done_and_untriggered(counts: &Counts) -> i32 {
-    counts
-        .done
-        .saturating_sub(counts.still_triggered.unwrap_or_default())
-}
-
-/// The counts in words.
-pub(crate) fn counts(counts: &Counts) -> String {
-    let nodes = if counts.total == 1 { "node" } else { "nodes" };
-    let mut parts = vec![format!(
-        "{} of {} {nodes} done",
-        done_and_untriggered(counts),
-        counts.total
-    )];
-    let others = [
-        (counts.still_triggered.unwrap_or_default(), "still triggered"),
-        (counts.active, "active"),
-        (counts.failed, "failed"),
-        (counts.pending, "pending"),
-        (counts.skipped, "skipped"),
-        (counts.gone, "gone"),
-    ];
-    parts.extend(
-        others
-            .iter()
-            .filter(|(count, _)| *count > 0)
-            .map(|(count, word)| format!("{count} {word}")),
-    );
-    parts.join(", ")
 }
 
 /// The progress bar. It is full only when no node is left to process.

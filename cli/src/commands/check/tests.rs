@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::DRYDOCK;
 use crate::args::{Command, ParsedArgs};
-use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::error::ExitStatus;
+use crate::selectors::NAMESPACE_LABEL;
 use crate::{golden, mock};
 
 mod bridge;

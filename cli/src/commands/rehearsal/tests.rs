@@ -6,8 +6,9 @@ use drydock_drain::surge::SurgeMode;
 
 use super::*;
 use crate::components::NAME_LABEL;
+use crate::components::SERVER;
 use crate::doctor::tests::protected;
-use crate::doctor::{SERVER, Status as Verdict, diagnose, text};
+use crate::doctor::{Status as Verdict, diagnose, text};
 use crate::mock;
 use crate::terminal::Colour;
 

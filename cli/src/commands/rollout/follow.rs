@@ -11,7 +11,7 @@ use super::exec::ExecRunner;
 use super::read::{observe, record};
 use crate::api::Session;
 use crate::args::Format;
-use crate::commands::follow::Frame;
+use crate::commands::frame::Frame;
 use crate::commands::interrupt::within;
 use crate::commands::poll_pause::PollPause;
 use crate::commands::report::epilogue;

@@ -17,9 +17,9 @@ use kube::api::ListParams;
 
 use crate::api::Session;
 use crate::commands::{check, installation, read};
+use crate::components::SERVER;
 use crate::components::component;
 use crate::concurrent::each;
-use crate::doctor::SERVER;
 use crate::error::Error;
 use crate::rollout::progress::RolloutProgress;
 use crate::rollout::record::RolloutRecord;

@@ -3,7 +3,8 @@
 
 use super::*;
 use crate::api::merged;
-use crate::doctor::bridge::{NAMESPACE_LABEL, probe_namespaces};
+use crate::doctor::bridge::probe_namespaces;
+use crate::selectors::NAMESPACE_LABEL;
 
 fn namespace(name: &str, team: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {NAMESPACE_LABEL: name, "team": team}}})
