@@ -15,6 +15,7 @@ pub mod api;
 pub mod args;
 mod bool_flag;
 mod check;
+mod cluster;
 mod commands;
 mod completion;
 mod components;
@@ -55,6 +56,7 @@ mod trigger;
 mod ui;
 mod unread;
 mod unreadable;
+mod wait;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

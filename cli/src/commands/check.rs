@@ -20,13 +20,13 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::ResourceExt;
 use kube::api::ListParams;
 
-use super::installation;
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
-use super::read::list_nodes;
-use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
 use crate::check::{Detail, Forecast, InstallationState};
+use crate::cluster::installation;
+use crate::cluster::read::list_nodes;
+use crate::cluster::tolerant_reader::TolerantReader;
 use crate::connection::ConnectionFlags;
 use crate::dump::Dump;
 use crate::error::Error;

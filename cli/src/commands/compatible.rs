@@ -22,19 +22,20 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 
+use super::cordon;
 use super::follow::{DrainGoal, observe};
-use super::interrupt::{interruptible, within};
-use super::poll_pause::PollPause;
-use super::wait::{Poller, REPEAT};
-use super::{cordon, maintenance, read};
 use crate::api::{DryRun, Session};
 use crate::args::DrainFlags;
+use crate::cluster::{maintenance, read};
 use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::kubectl_filter::{FilteredPods, exceeded_limit, filter};
 use crate::progress::{DrainSnapshot, is_routine};
 use crate::selectors;
 use crate::terminal::{note, printable};
+use crate::wait::interrupt::{interruptible, within};
+use crate::wait::poll_pause::PollPause;
+use crate::wait::{Poller, REPEAT};
 
 /// The poll interval, the same as kubectl's.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -8,10 +8,11 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::json;
 
-use super::maintenance::{self, is_active, name_for};
-use super::{end, read, working_jobs};
+use super::end;
 use crate::api::{DryRun, Session};
 use crate::args::{COMPATIBLE_TTL_SECONDS, CordonFlags, Format, NodesFlags};
+use crate::cluster::maintenance::{self, is_active, name_for};
+use crate::cluster::{read, working_jobs};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{list, print_as, print_step};

@@ -27,12 +27,13 @@ use kube::api::ListParams;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
-use super::read::list_nodes;
 use super::rehearsal::{self, SurgeSettings};
-use super::tolerant_reader::TolerantReader;
-use super::{bridge_probe, installation, opt_ins, report};
+use super::{bridge_probe, opt_ins, report};
 use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
+use crate::cluster::installation;
+use crate::cluster::read::list_nodes;
+use crate::cluster::tolerant_reader::TolerantReader;
 use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
 use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, ControllerLiveness};

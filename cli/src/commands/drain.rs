@@ -10,10 +10,11 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::follow::{DrainGoal, follow};
-use super::maintenance::{self, has_ended, hashed_name, is_active, name_for};
-use super::{installation, preflight, protected, read};
+use super::{preflight, protected};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
+use crate::cluster::maintenance::{self, has_ended, hashed_name, is_active, name_for};
+use crate::cluster::{installation, read};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print, print_as};

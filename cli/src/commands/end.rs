@@ -12,10 +12,10 @@ use kube::api::ListParams;
 use serde_json::json;
 
 use super::follow::{DrainGoal, follow};
-use super::maintenance::{self, is_active};
-use super::{read, working_jobs};
 use crate::api::Session;
 use crate::args::{EndFlags, node_name};
+use crate::cluster::maintenance::{self, is_active};
+use crate::cluster::{read, working_jobs};
 use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state;

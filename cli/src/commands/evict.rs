@@ -13,18 +13,18 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::explain::{explain_one, one_line};
-use super::frame::Frame;
-use super::installation;
-use super::interrupt::within;
-use super::poll_pause::PollPause;
-use super::wait::Poller;
 use crate::api::Session;
 use crate::args::{EvictFlags, Format};
+use crate::cluster::installation;
 use crate::concurrent::{each, try_flat};
 use crate::error::Error;
 use crate::explain::render;
 use crate::output::{list, print, print_as};
 use crate::terminal::Terminal;
+use crate::wait::Poller;
+use crate::wait::frame::Frame;
+use crate::wait::interrupt::within;
+use crate::wait::poll_pause::PollPause;
 
 /// The plugin's name as a requester in an EvictionRequest.
 pub(crate) const REQUESTER: &str = "kubectl.drydock";

@@ -22,14 +22,13 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use serde::Serialize;
 
-use super::installation;
 use super::past;
-use super::read::{budgets_of, correct_restored_status, pods_on};
 use super::related_objects::related_objects;
-use super::repeat::{WatchState, repeat};
 use super::selection::{SelectedObjects, nodes_under, one_node};
 use crate::api::Session;
 use crate::args::ExplainFlags;
+use crate::cluster::installation;
+use crate::cluster::read::{budgets_of, correct_restored_status, pods_on};
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
@@ -37,6 +36,7 @@ use crate::node_state::{is_active_on, reported_nodes};
 use crate::output::{counted, print, print_as};
 use crate::progress::DrainSnapshot;
 use crate::terminal::{Terminal, cut, note, wrap};
+use crate::wait::repeat::{WatchState, repeat};
 
 /// For up to this many pods, each request is read separately. For more, all requests of their namespaces are listed.
 const FEW_PODS: usize = 50;

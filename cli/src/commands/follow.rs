@@ -11,16 +11,12 @@ use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::frame::Frame;
-use super::installation;
 use super::intercepted::{hook_hints, intercepted, keep_earlier};
-use super::interrupt::within;
-use super::poll_pause::PollPause;
-use super::read::{FEW_NODES, correct_restored_status, pods_on, selected_nodes};
 use super::report::epilogue;
-use super::wait::Poller;
 use crate::api::Session;
 use crate::args::Format;
+use crate::cluster::installation;
+use crate::cluster::read::{FEW_NODES, correct_restored_status, pods_on, selected_nodes};
 use crate::controller::{CONTROLLER_DOWN, ControllerLiveness, DOCTOR};
 use crate::error::Error;
 use crate::output::print;
@@ -28,6 +24,10 @@ use crate::progress::history::ProgressHistory;
 use crate::progress::{DrainSnapshot, lines, screen};
 use crate::report::ReportSubject;
 use crate::terminal::{Terminal, note, printable};
+use crate::wait::Poller;
+use crate::wait::frame::Frame;
+use crate::wait::interrupt::within;
+use crate::wait::poll_pause::PollPause;
 
 /// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -12,8 +12,8 @@ use drydock_drain::pods::PodProfile;
 use drydock_drain::{hooks, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::read::pods_on;
 use crate::api::Session;
+use crate::cluster::read::pods_on;
 use crate::concurrent::each;
 use crate::error::Error;
 use crate::progress::{ActiveInterceptor, DrainSnapshot};

@@ -15,14 +15,14 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::evict::strip_kind_prefix;
-use super::repeat::{WatchState, repeat};
-use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::args::{Format, PodFlags};
+use crate::cluster::tolerant_reader::TolerantReader;
 use crate::error::Error;
 use crate::output::{counted, print_as_or};
 use crate::table::table;
 use crate::terminal::{note, printable};
+use crate::wait::repeat::{WatchState, repeat};
 
 /// A pod's interceptors in order, with details for the output.
 struct InterceptorListing {

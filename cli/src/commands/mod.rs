@@ -10,40 +10,30 @@ mod end;
 mod evict;
 mod explain;
 mod follow;
-mod frame;
-mod installation;
 mod intercepted;
 mod interceptors;
-mod interrupt;
-mod maintenance;
 mod opt_ins;
 mod other_blockers;
 mod past;
-mod poll_pause;
 mod preflight;
 mod protected;
-mod read;
 mod rehearsal;
 mod related_objects;
 mod release;
-mod repeat;
 mod report;
 mod rollout;
 mod selection;
 mod status;
-mod tolerant_reader;
 mod ui;
-mod wait;
-mod working_jobs;
 
 use drydock_machinery::clock::SystemClock;
 
 use self::follow::DrainGoal;
-use self::interrupt::interruptible;
 use crate::api::Session;
 use crate::args::{Command, ParsedArgs, RolloutCommand};
 use crate::error::Error;
 use crate::terminal::quoted;
+use crate::wait::interrupt::interruptible;
 
 /// Runs a command to its end.
 pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
@@ -90,7 +80,7 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
     }
 }
 
-async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> {
+pub(crate) async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> {
     let clock = &SystemClock;
     match &program.command {
         Command::Check(flags) => {

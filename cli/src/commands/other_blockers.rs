@@ -11,8 +11,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 
 use super::explain::explain_pods;
-use super::read::{FEW_NODES, pods_on};
 use crate::api::Session;
+use crate::cluster::read::{FEW_NODES, pods_on};
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
 use crate::error::Error;

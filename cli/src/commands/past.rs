@@ -13,8 +13,8 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::report::of_period;
-use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
+use crate::cluster::tolerant_reader::TolerantReader;
 use crate::error::Error;
 use crate::report::Report;
 

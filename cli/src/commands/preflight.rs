@@ -13,11 +13,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::ResourceExt;
 
-use super::repeat::{WatchState, repeat};
-use super::tolerant_reader::TolerantReader;
-use super::{installation, read};
 use crate::api::Session;
 use crate::args::{Format, PreflightFlags};
+use crate::cluster::tolerant_reader::TolerantReader;
+use crate::cluster::{installation, read};
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
@@ -26,6 +25,7 @@ use crate::preflight::PreflightResult;
 use crate::restored;
 use crate::terminal::{Terminal, note};
 use crate::unread::UnreadResource;
+use crate::wait::repeat::{WatchState, repeat};
 
 /// In a cluster with more nodes than this, the check before a `drain` does not rely on a list of all pods, and so does not know
 /// how much capacity the other nodes have left. It does not list EvictionRequests either.

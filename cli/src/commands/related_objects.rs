@@ -18,9 +18,9 @@ use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod};
 use kube::api::ListParams;
 
-use super::read::pod_warnings;
-use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
+use crate::cluster::read::pod_warnings;
+use crate::cluster::tolerant_reader::TolerantReader;
 use crate::concurrent::each;
 use crate::error::Error;
 

@@ -16,9 +16,9 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use serde_json::Value;
 
-use super::{read, working_jobs};
 use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
+use crate::cluster::{read, working_jobs};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::print_step;

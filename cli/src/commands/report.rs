@@ -20,11 +20,9 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::installation;
-use super::interrupt::within;
-use super::wait::{Poller, REPEAT};
 use crate::api::Session;
 use crate::args::{Format, ReportFlags};
+use crate::cluster::installation;
 use crate::components::DEFAULT_NAMESPACE;
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::error::Error;
@@ -32,6 +30,8 @@ use crate::output::print_as_or;
 use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::rollout_counts;
 use crate::terminal::{Terminal, note, printable};
+use crate::wait::interrupt::within;
+use crate::wait::{Poller, REPEAT};
 
 /// The timeout for reading the history at the end of a drain.
 const EPILOGUE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::read::{pods_on, selected_nodes};
 use crate::api::Session;
+use crate::cluster::read::{pods_on, selected_nodes};
 use crate::error::Error;
 use crate::node_state::reported_nodes;
 use crate::output::counted;

@@ -24,14 +24,13 @@ use tokio::time::Instant;
 
 use super::end::{explain_deleted_node, strip_kind_prefix};
 use super::follow::{DrainGoal, ObservedDrain, follow, observe_permitted, read_nodes, warn_of_stored_status};
-use super::installation;
 use super::intercepted::intercepted;
 use super::other_blockers::other_blockers;
-use super::read::{FEW_NODES, correct_restored_status, list_nodes, pods_left_by_other_drains};
-use super::repeat::{WatchState, repeat};
 use super::report::store_loss;
 use crate::api::{Session, typed};
 use crate::args::{Format, StatusFlags};
+use crate::cluster::installation;
+use crate::cluster::read::{FEW_NODES, correct_restored_status, list_nodes, pods_left_by_other_drains};
 use crate::concurrent::each;
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::data_loss::{DataLossWarning, data_loss_warnings};
@@ -43,6 +42,7 @@ use crate::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, screen};
 use crate::standing::Standing;
 use crate::table::table;
 use crate::terminal::{Terminal, cut, note, printable, wrap};
+use crate::wait::repeat::{WatchState, repeat};
 
 /// A screen height that no output reaches, so that the height does not limit the output.
 const ALL_ROWS: usize = 100_000;

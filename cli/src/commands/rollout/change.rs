@@ -20,7 +20,7 @@ use super::follow::{RolloutGoal, follow};
 use super::read::{record, strip_kind_prefix};
 use crate::api::{Session, typed};
 use crate::args::{RolloutTarget, WaitFlags, node_name};
-use crate::commands::read;
+use crate::cluster::read;
 use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::node_state;

@@ -23,13 +23,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::api::{Session, optional};
+use crate::cluster::maintenance::has_ended;
 use crate::commands::follow::{DrainGoal, observe};
-use crate::commands::interrupt::interruptible;
-use crate::commands::maintenance::has_ended;
-use crate::commands::wait::{Poller, REPEAT};
 use crate::error::Error;
 use crate::rollout::advice::report_success;
 use crate::terminal::note;
+use crate::wait::interrupt::interruptible;
+use crate::wait::{Poller, REPEAT};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 

@@ -8,14 +8,14 @@ use super::job;
 use super::read::{observe, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
-use crate::commands::read::list_nodes;
-use crate::commands::repeat::{WatchState, repeat};
+use crate::cluster::read::list_nodes;
 use crate::error::Error;
 use crate::output::print_as_or;
 use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
 use crate::rollout::progress::RolloutState;
 use crate::rollout::text;
 use crate::terminal::Terminal;
+use crate::wait::repeat::{WatchState, repeat};
 
 /// Runs `explain` for any kind. A name without `nr/` means a rollout only if no object of another kind is found under that name.
 pub(in crate::commands) async fn explain_any(

@@ -11,17 +11,17 @@ use super::exec::ExecRunner;
 use super::read::{observe, record};
 use crate::api::Session;
 use crate::args::Format;
-use crate::commands::frame::Frame;
-use crate::commands::interrupt::within;
-use crate::commands::poll_pause::PollPause;
 use crate::commands::report::epilogue;
-use crate::commands::wait::Poller;
 use crate::error::Error;
 use crate::output::{abridged, print};
 use crate::report::ReportSubject;
 use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::text;
 use crate::terminal::{Terminal, note, printable};
+use crate::wait::Poller;
+use crate::wait::frame::Frame;
+use crate::wait::interrupt::within;
+use crate::wait::poll_pause::PollPause;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,7 @@ use kube::api::{ListParams, PostParams};
 use serde_json::json;
 
 use crate::api::{DryRun, Session, typed};
-use crate::commands::installation;
+use crate::cluster::installation;
 use crate::controller::CONTROLLER;
 use crate::rollout::job_selector;
 

@@ -16,7 +16,8 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 
 use crate::api::Session;
-use crate::commands::{check, installation, read};
+use crate::cluster::{installation, read};
+use crate::commands::check;
 use crate::components::SERVER;
 use crate::components::component;
 use crate::concurrent::each;

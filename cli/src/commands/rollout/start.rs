@@ -25,15 +25,16 @@ use super::read::{own_nodes, postponed};
 use super::{gates, job, waits};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{Format, StartFlags};
+use crate::cluster::maintenance::{hashed_name, until};
+use crate::cluster::read;
 use crate::commands::drain::custom_entries;
-use crate::commands::interrupt::interruptible;
-use crate::commands::maintenance::{hashed_name, until};
-use crate::commands::{check, protected, read};
+use crate::commands::{check, protected};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
 use crate::rollout::progress::{RolloutProgress, RolloutState, describe};
 use crate::terminal::{note, printable, quoted};
+use crate::wait::interrupt::interruptible;
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);

@@ -10,8 +10,7 @@ use super::follow::{RolloutGoal, follow};
 use super::read::{observe, record, strip_kind_prefix};
 use crate::api::Session;
 use crate::args::{Format, RolloutStatusFlags};
-use crate::commands::installation;
-use crate::commands::repeat::{WatchState, repeat};
+use crate::cluster::installation;
 use crate::commands::status::warn_if_stale;
 use crate::error::Error;
 use crate::output::{as_list, print, print_as, print_as_or};
@@ -19,6 +18,7 @@ use crate::rollout::advice::{SkippableNodes, advise};
 use crate::rollout::progress::RolloutProgress;
 use crate::rollout::text;
 use crate::terminal::Terminal;
+use crate::wait::repeat::{WatchState, repeat};
 
 pub(super) async fn run(
     session: &Session,

@@ -6,13 +6,13 @@ use crate::terminal::{Terminal, shown_lines};
 
 /// A block of lines on the terminal that is redrawn in place.
 #[derive(Debug, Default)]
-pub(super) struct Frame {
+pub(crate) struct Frame {
     lines: usize,
 }
 
 impl Frame {
     /// Replaces what was drawn before.
-    pub(super) fn draw(&mut self, lines: &[String]) -> Result<(), Error> {
+    pub(crate) fn draw(&mut self, lines: &[String]) -> Result<(), Error> {
         let mut text = String::new();
         if self.lines > 0 {
             // Move the cursor up to the frame's first line, and clear the screen from there.

@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::terminal::{note, printable};
 
 /// Warns of the working Jobs and commands on the nodes of these maintenances.
-pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]) {
+pub(crate) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]) {
     print(Ok(maintenances.iter().filter_map(running_command).collect()));
     let with_job = maintenances.iter();
     let with_job = with_job.filter(|one| one.annotations().contains_key(JOB_ANNOTATION));
@@ -39,7 +39,7 @@ pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]
 
 /// Warns of the unfinished Jobs on this node. `release` is meant for when the controller is down, so it includes the pods that are
 /// not working yet.
-pub(super) async fn warn_on(session: &Session, node: &str) {
+pub(crate) async fn warn_on(session: &Session, node: &str) {
     print(warnings(session, &BTreeSet::from([node.to_owned()]), is_unfinished).await);
 }
 

@@ -20,14 +20,14 @@ use serde_json::{Value, json};
 
 use crate::api::Session;
 use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
-pub(super) use crate::controller::lease_namespace;
+pub(crate) use crate::controller::lease_namespace;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::selectors::{NAMESPACE_LABEL, is_by_name};
 use crate::{components, other_drains};
 
 /// The namespace and name of drydock-apiserver's Service, from the `APIService`.
-pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
+pub(crate) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
     let found: Option<APIService> = session.find(None, API_SERVICE).await?;
     let service = found.and_then(|found| found.spec?.service);
     Ok(service.and_then(|service| {
@@ -39,7 +39,7 @@ pub(super) async fn service(session: &Session) -> Result<Option<(String, String)
 }
 
 /// The `SubjectAccessReview` that asks whether a service account has a permission.
-pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
+pub(crate) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
     let user = format!("system:serviceaccount:{namespace}:{name}");
     let groups = [
         "system:authenticated",
@@ -50,7 +50,7 @@ pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) ->
 }
 
 /// Whether Drydock's controller is running, judged by its Lease.
-pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> ControllerLiveness {
+pub(crate) async fn controller(session: &Session, clock: &dyn Clock) -> ControllerLiveness {
     let guesses: &[&str] = match service(session).await {
         Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
         // There is no `APIService`, as in standalone mode (without a real cluster), where the Lease may be in `default`.
@@ -67,7 +67,7 @@ pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Controll
 }
 
 /// Whether the controller that is installed in this namespace is running, judged by its Lease.
-pub(super) async fn controller_in(
+pub(crate) async fn controller_in(
     session: &Session,
     namespace: &str,
     clock: &dyn Clock,
@@ -89,7 +89,7 @@ pub(super) async fn controller_in(
 }
 
 /// The result of [`lease_namespace`] for the cluster's controllers. A user who may not list their pods gets `installed_in`.
-pub(super) async fn find_lease_namespace(session: &Session, installed_in: &str) -> String {
+pub(crate) async fn find_lease_namespace(session: &Session, installed_in: &str) -> String {
     let pods = controller_pods(session, installed_in).await.unwrap_or_default();
     lease_namespace(&pods, installed_in).to_owned()
 }
@@ -102,7 +102,7 @@ async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>,
 }
 
 /// Whether evictions by other programs, such as `kubectl drain`, reach the bridge.
-pub(super) enum BridgeStatus {
+pub(crate) enum BridgeStatus {
     Off,
     /// kube-apiserver sends evictions to the bridge in the namespaces that this selector matches.
     On(Selector),
@@ -114,7 +114,7 @@ pub(super) enum BridgeStatus {
 
 impl BridgeStatus {
     /// Takes out a failure that proves nothing, because the webhook is known not to select the self-test's namespace.
-    pub(super) fn without_misplaced_failure(self, facts: &ClusterFacts) -> (Self, Option<BridgeFailure>) {
+    pub(crate) fn without_misplaced_failure(self, facts: &ClusterFacts) -> (Self, Option<BridgeFailure>) {
         let excludes = |selector: &Selector, name: &str| {
             let is_known = facts.namespaces.contains_key(name) || is_by_name(selector);
             is_known && !selector.matches(|key| facts.namespace_label(name, key))
@@ -130,7 +130,7 @@ impl BridgeStatus {
 
 /// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration.
 /// Few users have permission to read that configuration. Without that permission, the result is inferred from the pods' flags.
-pub(super) async fn bridge(session: &Session) -> BridgeStatus {
+pub(crate) async fn bridge(session: &Session) -> BridgeStatus {
     let installed_in = service(session).await.ok().flatten();
     let installed_in = installed_in.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
     let pods = controller_pods(session, &installed_in).await.unwrap_or_default();
@@ -178,7 +178,7 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
 }
 
 /// A printable line for each of the nodes that another program drains.
-pub(super) async fn other_drains(session: &Session, nodes: &[Node], now: Timestamp) -> Vec<String> {
+pub(crate) async fn other_drains(session: &Session, nodes: &[Node], now: Timestamp) -> Vec<String> {
     if !nodes.iter().any(node_drain::is_drained_by_other) {
         return Vec::new();
     }
@@ -191,7 +191,7 @@ pub(super) async fn other_drains(session: &Session, nodes: &[Node], now: Timesta
 
 /// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node. The leading controller
 /// publishes the value on its Lease. `None` if the value is not published, or the Lease cannot be read.
-pub(super) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting> {
+pub(crate) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting> {
     let own = service(session).await.ok().flatten();
     let namespace = own.as_ref().map_or(DEFAULT_NAMESPACE, |(namespace, _)| namespace);
     let annotations = controller_lease(session, namespace).await?.metadata.annotations?;
@@ -199,7 +199,7 @@ pub(super) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting
 }
 
 /// The controller's Lease, from the namespace that [`lease_namespace`] returns. `None` if the Lease is missing or cannot be read.
-pub(super) async fn controller_lease(session: &Session, installed_in: &str) -> Option<Lease> {
+pub(crate) async fn controller_lease(session: &Session, installed_in: &str) -> Option<Lease> {
     // Few installations move the Lease, so read it from the usual namespace while the pods are being listed.
     let (pods, usual) = tokio::join!(
         Box::pin(controller_pods(session, installed_in)),
@@ -213,13 +213,13 @@ pub(super) async fn controller_lease(session: &Session, installed_in: &str) -> O
     Box::pin(lease(session, namespace)).await.ok()?
 }
 
-pub(super) async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
+pub(crate) async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
     session.find(Some(namespace), CONTROLLER).await
 }
 
 /// Drydock's own pods. If drydock-apiserver stores in etcd, which it finds by DNS, the pods of the cluster's DNS count too.
 /// Finished pods are left out.
-pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
+pub(crate) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     let Some((namespace, name)) = service(session).await? else {
         return Ok(Vec::new());
     };
@@ -252,7 +252,7 @@ mod tests {
     use drydock_drain::surge::{MODE_ANNOTATION, SurgeMode};
 
     use super::*;
-    use crate::commands::tolerant_reader::TolerantReader;
+    use crate::cluster::tolerant_reader::TolerantReader;
     use crate::mock;
 
     #[tokio::test]

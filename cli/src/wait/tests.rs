@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::Node;
 use kube::client::Body;
 use serde_json::{Value, json};
 
+use super::interrupt::within;
 use super::*;
 use crate::args::ParsedArgs;
+use crate::cluster::maintenance::until;
 use crate::commands::dispatch;
-use crate::commands::interrupt::within;
-use crate::commands::maintenance::until;
 use crate::error::ExitStatus;
 use crate::mock;
 use crate::same_cluster::SameCluster;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::Error;
 
 /// Runs the work until Ctrl-C.
-pub(super) async fn interruptible(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+pub(crate) async fn interruptible(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     tokio::select! {
         biased;
         result = work => result,
@@ -17,7 +17,7 @@ pub(super) async fn interruptible(work: impl Future<Output = Result<(), Error>>)
 }
 
 /// Runs `work`, and returns `None` if the timeout passes first. A timeout of zero waits forever.
-pub(super) async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
     if timeout.is_zero() {
         return Some(work.await);
     }

@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::read;
-use super::wait::{Poller, REPEAT};
 use crate::api::{DryRun, Session, optional};
 use crate::concurrent::try_flat;
 use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::output::abridged;
 use crate::terminal::{note, printable};
+use crate::wait::{Poller, REPEAT};
 
 /// How long the controller may take to cordon or release a node.
 const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);
@@ -30,7 +30,7 @@ const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// `PREFIX-NODE`, or `PREFIX-HASH` if that would come close to the limit of 253 characters for an object's name.
-pub(super) fn name_for(prefix: &str, node: &str) -> String {
+pub(crate) fn name_for(prefix: &str, node: &str) -> String {
     if prefix.len() + node.len() <= 245 {
         format!("{prefix}-{node}")
     } else {
@@ -39,7 +39,7 @@ pub(super) fn name_for(prefix: &str, node: &str) -> String {
 }
 
 /// `PREFIX-HASH`, with the FNV-1a hash of `text`, which is short and the same on every machine.
-pub(super) fn hashed_name(prefix: &str, text: &str) -> String {
+pub(crate) fn hashed_name(prefix: &str, text: &str) -> String {
     let hash = text.bytes().fold(0x811c_9dc5, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     });
@@ -47,18 +47,18 @@ pub(super) fn hashed_name(prefix: &str, text: &str) -> String {
 }
 
 /// Whether the maintenance is completed or being deleted.
-pub(super) fn has_ended(maintenance: &NodeMaintenance) -> bool {
+pub(crate) fn has_ended(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some()
 }
 
 /// Whether the maintenance keeps its nodes cordoned.
-pub(super) fn is_active(maintenance: &NodeMaintenance) -> bool {
+pub(crate) fn is_active(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage != Stage::Idle && !has_ended(maintenance)
 }
 
 /// Whether all of `nodes` are newer than the maintenance, which names them and so was made for their predecessors. Fails if only
 /// some are: the maintenance would leave those in service, and replacing it would uncordon the others.
-pub(super) fn is_for_predecessors(maintenance: &NodeMaintenance, nodes: &[Node]) -> Result<bool, Error> {
+pub(crate) fn is_for_predecessors(maintenance: &NodeMaintenance, nodes: &[Node]) -> Result<bool, Error> {
     let selection = MaintenanceNodes::of(maintenance);
     let new = nodes.iter().filter(|node| selection.leaves_out(node));
     let new: Vec<String> = new.map(Node::name_any).collect();
@@ -76,7 +76,7 @@ pub(super) fn is_for_predecessors(maintenance: &NodeMaintenance, nodes: &[Node])
 ///
 /// That annotation also lets anyone who may patch the node complete the maintenance. So the annotation is set only if the spec
 /// has `completeOnUncordon`, which allows the same.
-pub(super) async fn create(
+pub(crate) async fn create(
     session: &Session,
     name: &str,
     spec: &NodeMaintenanceSpec,
@@ -102,7 +102,7 @@ pub(super) async fn create(
 
 /// Patches these fields of the spec and no others. The patch includes the UID, so it cannot change a newer maintenance of the
 /// same name.
-pub(super) async fn change(
+pub(crate) async fn change(
     session: &Session,
     maintenance: &NodeMaintenance,
     spec: Value,
@@ -114,7 +114,7 @@ pub(super) async fn change(
 }
 
 /// Deletes a maintenance and waits until it is gone.
-pub(super) async fn remove(session: &Session, old: &NodeMaintenance) -> Result<(), Error> {
+pub(crate) async fn remove(session: &Session, old: &NodeMaintenance) -> Result<(), Error> {
     if old.metadata.deletion_timestamp.is_none() {
         optional(session.delete(old).await)?;
     }
@@ -133,7 +133,7 @@ pub(super) async fn remove(session: &Session, old: &NodeMaintenance) -> Result<(
 
 /// Polls `is_done`, to wait for the controller to act on a change that the caller has made. After a timeout, the error message
 /// starts with `problem`. In a dry run, returns at once.
-pub(super) async fn until(
+pub(crate) async fn until(
     session: &Session,
     problem: &str,
     mut is_done: impl AsyncFnMut() -> Result<bool, Error>,
@@ -164,7 +164,7 @@ pub(super) async fn until(
 
 /// Prints the evictions that cannot be canceled, and so delay the maintenance's end. Failed reads are ignored, since ending a
 /// maintenance needs no permission to read EvictionRequests.
-pub(super) async fn note_forbidden_cancellations(session: &Session, maintenance: &NodeMaintenance) {
+pub(crate) async fn note_forbidden_cancellations(session: &Session, maintenance: &NodeMaintenance) {
     if maintenance.finalizers().is_empty() || maintenance.spec.stage == Stage::Cordon {
         return;
     }

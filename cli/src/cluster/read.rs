@@ -26,15 +26,15 @@ use crate::restored;
 use crate::terminal::note;
 
 /// For up to this many nodes, pods are listed node by node. For more, all pods of the cluster are listed at once.
-pub(super) const FEW_NODES: usize = 20;
+pub(crate) const FEW_NODES: usize = 20;
 
 /// Reads a node.
-pub(super) async fn node(session: &Session, name: &str) -> Result<Node, Error> {
+pub(crate) async fn node(session: &Session, name: &str) -> Result<Node, Error> {
     session.get(None, name).await
 }
 
 /// Lists the nodes that match the selectors, without their large fields.
-pub(super) async fn list_nodes(session: &Session, selectors: &ListParams) -> Result<Vec<Node>, Error> {
+pub(crate) async fn list_nodes(session: &Session, selectors: &ListParams) -> Result<Vec<Node>, Error> {
     session
         .list_trimmed(None, selectors, |node| Some(trim::node(node)))
         .await
@@ -42,7 +42,7 @@ pub(super) async fn list_nodes(session: &Session, selectors: &ListParams) -> Res
 
 /// Reads the nodes that a command line names or selects. Named nodes must exist, and are returned in the given order without
 /// duplicates.
-pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
+pub(crate) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
     if let Some(selector) = &flags.selector {
         return list_nodes(session, &ListParams::default().labels(selector)).await;
     }
@@ -50,7 +50,7 @@ pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<N
 }
 
 /// The nodes that a maintenance selects.
-pub(super) async fn selected_nodes(
+pub(crate) async fn selected_nodes(
     session: &Session,
     maintenance: &NodeMaintenance,
 ) -> Result<Vec<Node>, Error> {
@@ -73,7 +73,7 @@ pub(super) async fn selected_nodes(
 
 /// Corrects the stale status of a maintenance that was restored from a backup. Like the controller, adds a `Restored` blocker for
 /// each node that the maintenance skips until the user confirms the maintenance. Changes nothing if the nodes cannot be read.
-pub(super) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
+pub(crate) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
     if restored::is_restored(maintenance)
         && let Ok(nodes) = selected_nodes(session, maintenance).await
     {
@@ -96,13 +96,13 @@ fn names_only(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
 }
 
 /// Lists the pods on these nodes.
-pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<Pod>, Error> {
+pub(crate) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<Pod>, Error> {
     pods_on_as(session, nodes, |pod| Some(trim::pod(&pod))).await
 }
 
 /// The pods that other programs' drains have yet to remove from the first [`FEW_NODES`] of these nodes. Callers poll this, so it
 /// never lists all pods.
-pub(super) async fn pods_left_by_other_drains(session: &Session, nodes: Vec<String>) -> PodsLeft {
+pub(crate) async fn pods_left_by_other_drains(session: &Session, nodes: Vec<String>) -> PodsLeft {
     let counts = |pod: Pod| {
         let has_to_leave = PodProfile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
         has_to_leave.then(|| pod_fields::full_name(&pod))
@@ -115,7 +115,7 @@ pub(super) async fn pods_left_by_other_drains(session: &Session, nodes: Vec<Stri
 }
 
 /// Lists the pods on these nodes, and collects what `keep` returns for each.
-pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
+pub(crate) async fn pods_on_as<P: DeserializeOwned, T>(
     session: &Session,
     nodes: &[String],
     keep: impl FnMut(P) -> Option<T>,
@@ -151,7 +151,7 @@ pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
 }
 
 /// The maintenances that select a node, and are neither idle nor complete.
-pub(super) async fn maintenances_of(session: &Session, node: &Node) -> Result<Vec<NodeMaintenance>, Error> {
+pub(crate) async fn maintenances_of(session: &Session, node: &Node) -> Result<Vec<NodeMaintenance>, Error> {
     let all: Vec<NodeMaintenance> = session.all(None).await?;
     Ok(all
         .into_iter()
@@ -160,7 +160,7 @@ pub(super) async fn maintenances_of(session: &Session, node: &Node) -> Result<Ve
 }
 
 /// The names of the nodes that a maintenance selects.
-pub(super) async fn node_names_of(
+pub(crate) async fn node_names_of(
     session: &Session,
     maintenance: &NodeMaintenance,
 ) -> Result<BTreeSet<String>, Error> {
@@ -169,7 +169,7 @@ pub(super) async fn node_names_of(
 }
 
 /// The PDBs in the namespaces of these pods. PDBs that the user may not read are silently omitted.
-pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
+pub(crate) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
     let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
     try_flat(namespaces, async |namespace| {
         match session
@@ -185,7 +185,7 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
 
 /// The busy pods for which no EvictionHook waits. A busy pod runs to completion, and has a do-not-evict annotation or label.
 /// Hooks that the user may not read do not count.
-pub(super) async fn busy_pods_without_hook<'a>(
+pub(crate) async fn busy_pods_without_hook<'a>(
     session: &Session,
     pods: impl IntoIterator<Item = &'a Pod>,
     now: Timestamp,
@@ -203,7 +203,7 @@ pub(super) async fn busy_pods_without_hook<'a>(
 }
 
 /// The Warning Events of the pods in these namespaces, as far as they can be read.
-pub(super) async fn pod_warnings(session: &Session, namespaces: BTreeSet<&str>) -> Vec<Event> {
+pub(crate) async fn pod_warnings(session: &Session, namespaces: BTreeSet<&str>) -> Vec<Event> {
     let of_pods = ListParams::default().fields("type=Warning,involvedObject.kind=Pod");
     let mut events = Vec::new();
     for read in each(namespaces, |namespace| {

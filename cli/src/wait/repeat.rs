@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::frame::Frame;
-use super::wait::{Poller, REPEAT};
+use super::{Poller, REPEAT};
 use crate::api::Session;
 use crate::error::Error;
 use crate::output::print;
@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints what `look` returns until it returns `WatchState::Done`: in place on a terminal, and elsewhere whenever the text
 /// changes. After the first success, transient failures are retried.
-pub(super) async fn repeat(
+pub(crate) async fn repeat(
     session: &Session,
     mut look: impl AsyncFnMut() -> Result<(String, WatchState), Error>,
 ) -> Result<(), Error> {
@@ -50,7 +50,7 @@ pub(super) async fn repeat(
 
 /// Whether to poll again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WatchState {
+pub(crate) enum WatchState {
     Continue,
     Done,
 }

@@ -13,7 +13,7 @@ use crate::api::ApiKind;
 
 /// Sleeps between polls. The watch only saves time: the poll decides whether the wait is over, and suffices for a user who may
 /// not watch.
-pub(super) struct PollPause<K> {
+pub(crate) struct PollPause<K> {
     api: Api<K>,
     /// The name of the watched object, and its events.
     watch: Option<(String, LocalBoxStream<'static, kube::Result<WatchEvent<K>>>)>,
@@ -24,7 +24,7 @@ pub(super) struct PollPause<K> {
 }
 
 impl<K: ApiKind + Clone + Debug + Send + 'static> PollPause<K> {
-    pub(super) const fn new(api: Api<K>) -> Self {
+    pub(crate) const fn new(api: Api<K>) -> Self {
         Self {
             api,
             watch: None,
@@ -34,7 +34,7 @@ impl<K: ApiKind + Clone + Debug + Send + 'static> PollPause<K> {
     }
 
     /// Returns after `interval`, or as soon as the object is deleted or changes to a state that `is_end` accepts.
-    pub(super) async fn until(&mut self, name: &str, is_end: impl Fn(&K) -> bool, interval: Duration) {
+    pub(crate) async fn until(&mut self, name: &str, is_end: impl Fn(&K) -> bool, interval: Duration) {
         let end = async {
             if !self.is_forbidden {
                 match self.sees_end(name, is_end).await {

@@ -1,6 +1,11 @@
 //! How commands that wait, such as `drain --wait`, handle failed polls. A drain can take hours, during which servers restart and
 //! credentials expire. A *login* is a run of the kubeconfig's credential plugin.
 
+pub(crate) mod frame;
+pub(crate) mod interrupt;
+pub(crate) mod poll_pause;
+pub(crate) mod repeat;
+
 use std::mem;
 use std::time::Duration;
 
@@ -15,7 +20,7 @@ use crate::terminal::note;
 const TOLERANCE: Duration = Duration::from_mins(5);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// The advice on resuming a wait, for commands that can simply be run again.
-pub(super) const REPEAT: &str = "To continue, repeat this command.";
+pub(crate) const REPEAT: &str = "To continue, repeat this command.";
 
 /// The cause of a failed poll, for the failures that may be transient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +112,7 @@ impl Outage {
 
 /// Runs the polls of one wait. By default, it waits indefinitely for an unreachable cluster, but only for [`TOLERANCE`] if the
 /// cluster rejects calls, or if the login fails while the cluster is reachable.
-pub(super) struct Poller<'a> {
+pub(crate) struct Poller<'a> {
     session: &'a Session,
     /// The message for when the wait gives up: what continues in the cluster, and how to resume the wait.
     resume: String,
@@ -119,7 +124,7 @@ pub(super) struct Poller<'a> {
 impl<'a> Poller<'a> {
     /// A poller that tolerates failures from the first poll on. Use it if the command has already read or written the object that
     /// it waits for.
-    pub(super) fn new(session: &'a Session, resume: impl Into<String>) -> Self {
+    pub(crate) fn new(session: &'a Session, resume: impl Into<String>) -> Self {
         Self {
             session,
             resume: resume.into(),
@@ -130,26 +135,26 @@ impl<'a> Poller<'a> {
     }
 
     /// Makes every failure fatal until the first success: a wrong context or a missing role is not worth waiting for.
-    pub(super) const fn strict_at_first(mut self) -> Self {
+    pub(crate) const fn strict_at_first(mut self) -> Self {
         self.is_strict = true;
         self
     }
 
     /// Also gives up after [`TOLERANCE`] if the cluster or Drydock's server is unreachable. Use it for a wait that should be
     /// short, and that `--timeout` does not limit.
-    pub(super) const fn give_up_when_unreachable(mut self) -> Self {
+    pub(crate) const fn give_up_when_unreachable(mut self) -> Self {
         self.gives_up_when_unreachable = true;
         self
     }
 
     /// Whether this poller has printed a message since the last successful poll. A live screen must not overwrite that message.
-    pub(super) const fn has_printed(&self) -> bool {
+    pub(crate) const fn has_printed(&self) -> bool {
         !self.outage.reported.is_empty()
     }
 
     /// Runs one poll. After a failure that may be transient, it returns `None`, usually after a pause, and the caller polls
     /// again. Fails on any other error, and once [`TOLERANCE`] is used up.
-    pub(super) async fn poll<T>(
+    pub(crate) async fn poll<T>(
         &mut self,
         poll: impl Future<Output = Result<T, Error>>,
     ) -> Result<Option<T>, Error> {

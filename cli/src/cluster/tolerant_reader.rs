@@ -40,20 +40,20 @@ fn trim_metadata<K: ApiKind>(mut object: K) -> K {
 }
 
 /// A reader that records what it could not read. Its reads may run concurrently.
-pub(super) struct TolerantReader<'a> {
+pub(crate) struct TolerantReader<'a> {
     session: &'a Session,
     unread: RefCell<UnreadResources>,
     /// Whether the report is about all pods of a live cluster (not a dump). A cluster-wide list then saves round trips, and
     /// returns little that the report does not need.
-    pub(super) covers_cluster: bool,
+    pub(crate) covers_cluster: bool,
     /// Whether `--surge` could not be read, so that the chart's defaults were assumed.
-    pub(super) is_surge_assumed: Cell<bool>,
+    pub(crate) is_surge_assumed: Cell<bool>,
     /// The leading controller's `--surge-timeout`. Set by `controller_settings`.
-    pub(super) surge_timeout: Cell<Option<Duration>>,
+    pub(crate) surge_timeout: Cell<Option<Duration>>,
 }
 
 impl<'a> TolerantReader<'a> {
-    pub(super) fn new(session: &'a Session) -> Self {
+    pub(crate) fn new(session: &'a Session) -> Self {
         Self {
             session,
             unread: RefCell::default(),
@@ -64,15 +64,15 @@ impl<'a> TolerantReader<'a> {
     }
 
     /// The resources that could not be read so far, each with the reason.
-    pub(super) fn unread(&self) -> RefMut<'_, UnreadResources> {
+    pub(crate) fn unread(&self) -> RefMut<'_, UnreadResources> {
         self.unread.borrow_mut()
     }
 
-    pub(super) fn into_unread(self) -> UnreadResources {
+    pub(crate) fn into_unread(self) -> UnreadResources {
         self.unread.into_inner()
     }
 
-    pub(super) fn or_default<T: Default>(
+    pub(crate) fn or_default<T: Default>(
         &self,
         what: impl Into<UnreadResource>,
         read: Result<T, Error>,
@@ -87,12 +87,12 @@ impl<'a> TolerantReader<'a> {
         Ok(T::default())
     }
 
-    pub(super) async fn all<K: ApiKind>(&self, what: impl Into<UnreadResource>) -> Result<Vec<K>, Error> {
+    pub(crate) async fn all<K: ApiKind>(&self, what: impl Into<UnreadResource>) -> Result<Vec<K>, Error> {
         self.all_as(what, |object| Some(trim_metadata(object))).await
     }
 
     /// Lists the objects of all namespaces, and collects what `keep` returns for each.
-    pub(super) async fn all_as<K: ApiKind, T>(
+    pub(crate) async fn all_as<K: ApiKind, T>(
         &self,
         what: impl Into<UnreadResource>,
         keep: impl FnMut(K) -> Option<T>,
@@ -105,7 +105,7 @@ impl<'a> TolerantReader<'a> {
     }
 
     /// Lists the objects of these namespaces. The result may include objects of other namespaces.
-    pub(super) async fn within<K: ApiKind>(
+    pub(crate) async fn within<K: ApiKind>(
         &self,
         what: impl Into<UnreadResource>,
         namespaces: &BTreeSet<&str>,
@@ -116,7 +116,7 @@ impl<'a> TolerantReader<'a> {
 
     /// Like `within`, but collects what `keep` returns for each object. Tries one cluster-wide list if that seems cheaper than
     /// one list for each namespace. If the cluster-wide list fails, lists each namespace after all.
-    pub(super) async fn within_as<K: ApiKind, T>(
+    pub(crate) async fn within_as<K: ApiKind, T>(
         &self,
         what: impl Into<UnreadResource>,
         namespaces: &BTreeSet<&str>,
@@ -142,11 +142,11 @@ impl<'a> TolerantReader<'a> {
     }
 
     /// Lists the EvictionHooks.
-    pub(super) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
+    pub(crate) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
         self.within("EvictionHooks", namespaces).await
     }
 
-    pub(super) async fn workloads(&self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
+    pub(crate) async fn workloads(&self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
         let (deployments, sets, rollouts, autoscalers) = tokio::try_join!(
             self.within_as("deployments", namespaces, |one: Deployment| Some(
                 WorkloadSummary::from(&one)
@@ -167,7 +167,7 @@ impl<'a> TolerantReader<'a> {
     /// The admission webhooks other than Drydock's eviction webhook. Most users lack the permission to read them, so a failed
     /// read is recorded only if `records_failure` is set. The caller sets it if a custom resource owns a pod to drain, since that
     /// resource's operator may have a webhook on evictions.
-    pub(super) async fn webhooks(&self, records_failure: bool) -> Vec<Webhook> {
+    pub(crate) async fn webhooks(&self, records_failure: bool) -> Vec<Webhook> {
         #[derive(Deserialize)]
         struct Configuration {
             metadata: ObjectMeta,
@@ -216,7 +216,7 @@ impl<'a> TolerantReader<'a> {
 
     /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease. If they
     /// cannot be read, assumes the chart's defaults.
-    pub(super) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
+    pub(crate) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // If Drydock's namespace is unknown, also try `default`, where standalone mode may keep the controller's Lease.
         let guesses = service
