@@ -14,7 +14,6 @@
 pub mod api;
 pub mod args;
 mod bool_flag;
-mod check;
 mod cluster;
 mod commands;
 mod completion;
@@ -24,7 +23,6 @@ pub mod connection;
 pub mod controller;
 mod data_loss;
 mod doctor;
-mod dump;
 mod duration;
 pub mod error;
 pub mod explain;
@@ -61,8 +59,8 @@ mod wait;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+pub use self::commands::check::dump::fuzz_read as fuzz_read_dump;
 use crate::args::{Command, ParsedArgs};
-pub use crate::dump::fuzz_read as fuzz_read_dump;
 use crate::error::{Error, ExitStatus};
 
 /// Runs the command, prints its output and any error, and returns an exit code from [`ExitStatus`].

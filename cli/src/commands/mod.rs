@@ -1,7 +1,7 @@
 //! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
 
 mod bridge_probe;
-mod check;
+pub(crate) mod check;
 mod compatible;
 mod cordon;
 mod doctor;

@@ -13,13 +13,13 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
+use super::check::forecast::Detail;
 use super::end::explain_deleted_node;
 use super::explain::{ExplainOutput, ExplainTarget, explain_subject};
 use super::other_blockers::other_blockers;
 use super::{check, report};
 use crate::api::Session;
 use crate::args::CheckFlags;
-use crate::check::Detail;
 use crate::cluster::{installation, read};
 use crate::controller::DOCTOR;
 use crate::error::Error;

@@ -216,7 +216,7 @@ async fn check_every_kind(judged: Judged) {
         EvictionRequest,
         NodeMaintenance
     );
-    for known in &*crate::dump::kinds::KNOWN {
+    for known in &*crate::commands::check::dump::kinds::KNOWN {
         assert!(
             tested.contains(&known.resource.kind),
             "{} is not tested",

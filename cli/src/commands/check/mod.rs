@@ -2,6 +2,9 @@
 //!
 //! The *bridge* is our eviction webhook, through which other programs' drains wait for Drydock. A *rollout* is a NodeRollout.
 
+pub(crate) mod dump;
+pub(super) mod forecast;
+
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
@@ -20,15 +23,15 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::ResourceExt;
 use kube::api::ListParams;
 
+use self::dump::Dump;
+use self::forecast::{Detail, Forecast, InstallationState};
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use crate::api::Session;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
-use crate::check::{Detail, Forecast, InstallationState};
 use crate::cluster::installation;
 use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
 use crate::connection::ConnectionFlags;
-use crate::dump::Dump;
 use crate::error::Error;
 use crate::output::print_with_verdict;
 use crate::terminal::{Colour, Terminal, note, printable};
