@@ -22,7 +22,6 @@ mod concurrent;
 pub mod connection;
 pub mod controller;
 mod data_loss;
-mod doctor;
 mod duration;
 pub mod error;
 pub mod explain;

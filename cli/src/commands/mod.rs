@@ -1,6 +1,5 @@
 //! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
 
-mod bridge_probe;
 pub(crate) mod check;
 mod compatible;
 mod cordon;
@@ -12,12 +11,10 @@ mod explain;
 mod follow;
 mod intercepted;
 mod interceptors;
-mod opt_ins;
 mod other_blockers;
 mod past;
 mod preflight;
 mod protected;
-mod rehearsal;
 mod related_objects;
 mod release;
 mod report;

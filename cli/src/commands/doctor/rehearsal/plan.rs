@@ -16,10 +16,10 @@ use kube::api::ListParams;
 use serde_json::Value;
 
 use crate::api::{ApiKind, Session, optional};
+use crate::commands::doctor::checks::own_pods::{NODE_AGENT, values_section};
+use crate::commands::doctor::checks::rehearsal::Untried;
+use crate::commands::doctor::checks::{Facts, Read, bridge};
 use crate::components::{self, NAME_LABEL};
-use crate::doctor::own_pods::{NODE_AGENT, values_section};
-use crate::doctor::rehearsal::Untried;
-use crate::doctor::{Facts, Read, bridge};
 
 /// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
 pub(crate) type SurgeSettings = (SurgeMode, bool);

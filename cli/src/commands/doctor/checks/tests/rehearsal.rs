@@ -2,7 +2,7 @@
 
 use super::bridge::{last_line, protected};
 use super::*;
-use crate::doctor::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
+use crate::commands::doctor::checks::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
 
 fn rejected(namespace: &str, step: SurgeWrite, status: Value) -> DryRunAttempt {
     DryRunAttempt {
@@ -172,7 +172,7 @@ fn a_cause_is_quoted_once_for_all_its_namespaces() {
 #[test]
 fn the_summary_follows_the_denials_and_counts_them() {
     let facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "no")]);
-    let found = crate::doctor::rehearsal::check(&facts);
+    let found = crate::commands::doctor::checks::rehearsal::check(&facts);
     let statuses: Vec<_> = found.iter().map(|one| one.status).collect();
     assert_eq!(statuses, [Warning, Status::Ok]);
     assert!(found[1].message.contains("1 rejection"), "{found:#?}");

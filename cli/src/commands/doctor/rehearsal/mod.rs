@@ -34,15 +34,15 @@ use tokio::time::{Instant, timeout};
 
 pub(super) use self::plan::SurgeSettings;
 use self::plan::{OwnPod, Plan};
+use super::checks::rehearsal::{
+    DryRunAttempt, DryRunOutcome, MAX_NAMESPACES, MAX_WORKLOADS, OwnPodAttempt, Rehearsal, SurgeWrite,
+    Untried,
+};
+use super::checks::{Facts, Read, Workload as Component};
 use crate::api::{Session, optional};
 use crate::concurrent::MOST_CALLS;
 use crate::connection::CLIENT;
 use crate::controller::CONTROLLER;
-use crate::doctor::rehearsal::{
-    DryRunAttempt, DryRunOutcome, MAX_NAMESPACES, MAX_WORKLOADS, OwnPodAttempt, Rehearsal, SurgeWrite,
-    Untried,
-};
-use crate::doctor::{Facts, Read, Workload as Component};
 use crate::error::Error;
 use crate::output::counted;
 

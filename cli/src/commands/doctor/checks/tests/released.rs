@@ -2,7 +2,7 @@
 //! source.
 
 use super::*;
-use crate::doctor::versions::PLUGIN;
+use crate::commands::doctor::checks::versions::PLUGIN;
 
 const URL: &str = "https://example.com/v1";
 

@@ -2,6 +2,11 @@
 //!
 //! The *bridge* is our eviction webhook. In *standalone mode*, drydock-apiserver runs without a real cluster or an `APIService`.
 
+mod bridge_probe;
+mod checks;
+mod opt_ins;
+mod rehearsal;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -27,8 +32,16 @@ use kube::api::ListParams;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
-use super::rehearsal::{self, SurgeSettings};
-use super::{bridge_probe, opt_ins, report};
+use self::checks::network::{self, NetworkFacts, Probe};
+use self::checks::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, reviews};
+use self::checks::rehearsal::Rehearsal;
+use self::checks::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
+use self::checks::{
+    API_SERVICES, AUTHENTICATION, AnyWebhookConfig, ETCD_CLIENT, Facts, INSTALLER, Prerequisites, Read,
+    Status, WebhookFeature, Workload, cordon_probe, diagnose, keep_causes, rejected_login, text,
+};
+use self::rehearsal::SurgeSettings;
+use super::report;
 use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::cluster::installation;
@@ -37,14 +50,6 @@ use crate::cluster::tolerant_reader::TolerantReader;
 use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
 use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, ControllerLiveness};
-use crate::doctor::network::{self, NetworkFacts, Probe};
-use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, reviews};
-use crate::doctor::rehearsal::Rehearsal;
-use crate::doctor::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
-use crate::doctor::{
-    API_SERVICES, AUTHENTICATION, AnyWebhookConfig, ETCD_CLIENT, Facts, INSTALLER, Prerequisites, Read,
-    Status, WebhookFeature, Workload, cordon_probe, diagnose, keep_causes, rejected_login, text,
-};
 use crate::error::Error;
 use crate::output::print_with_verdict;
 use crate::terminal::Terminal;

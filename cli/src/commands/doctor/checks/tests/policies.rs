@@ -2,7 +2,7 @@
 
 use super::causes::{alarms, outage};
 use super::*;
-use crate::doctor::network::{NetworkFacts, Probe, targets};
+use crate::commands::doctor::checks::network::{NetworkFacts, Probe, targets};
 
 const CONNECTED: &str = "invalid upgrade response: status code 200";
 const REFUSED: &str = "error dialing backend: dial tcp 10.78.1.3:8443: connect: connection refused";

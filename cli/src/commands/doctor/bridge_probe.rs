@@ -14,8 +14,8 @@ use k8s_openapi::api::admissionregistration::v1::{
 use kube::client::Body;
 use kube::core::Status;
 
+use super::checks::{Facts, Read, bridge};
 use crate::api::Session;
-use crate::doctor::{Facts, Read, bridge};
 use crate::error::Error;
 use crate::terminal::printable;
 
@@ -114,7 +114,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::doctor::tests::protected;
+    use crate::commands::doctor::checks::tests::protected;
     use crate::mock;
 
     fn plain_404() -> (u16, Value) {

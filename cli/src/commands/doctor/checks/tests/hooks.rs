@@ -30,7 +30,7 @@ fn a_failing_hook_is_named_once_with_its_longest_wait() {
         (Ok(Vec::new()), Status::Ok, &["No fault"]),
     ] {
         facts.hook_failures = failures;
-        let found = crate::doctor::hooks::check(&facts);
+        let found = crate::commands::doctor::checks::hooks::check(&facts);
         let is_expected =
             |one: &Finding| one.status == status && words.iter().all(|word| one.message.contains(word));
         assert!(matches!(&found[..], [one] if is_expected(one)), "{found:?}");

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::api::merged;
-use crate::doctor::bridge::probe_namespaces;
+use crate::commands::doctor::checks::bridge::probe_namespaces;
 use crate::selectors::NAMESPACE_LABEL;
 
 fn namespace(name: &str, team: &str) -> Value {
@@ -73,7 +73,7 @@ fn an_unreached_bridge_fails_with_the_cause_that_its_configuration_shows() {
         let mut facts = protected();
         enable(&mut facts, &patch);
         facts.is_bridge_reached = Ok(Some(false));
-        let finding = crate::doctor::bridge::check(&facts).remove(0);
+        let finding = crate::commands::doctor::checks::bridge::check(&facts).remove(0);
         let text = format!("{finding:?}");
         assert!(finding.status == Failed && text.contains(advice), "{text}");
         assert_eq!(text.contains("firewall"), patch == json!({}), "{text}");
@@ -97,7 +97,11 @@ fn a_broken_bridge_fails_whatever_the_image_of_the_controller() {
         facts.is_bridge_reached = Ok(Some(is_reached));
         let controller = &mut facts.pods.as_mut().unwrap()[1];
         controller.spec.as_mut().unwrap().containers[0].image = Some("d:latest".to_owned());
-        assert_eq!(crate::doctor::bridge::check(&facts)[0].status, Failed, "{patch}");
+        assert_eq!(
+            crate::commands::doctor::checks::bridge::check(&facts)[0].status,
+            Failed,
+            "{patch}"
+        );
     }
 }
 
@@ -119,7 +123,10 @@ fn the_probe_goes_to_a_namespace_whose_real_labels_match() {
         }
         assert_eq!(probe_namespaces(&facts).first().copied(), expected, "{patch}");
         facts.is_bridge_reached = Ok(None);
-        assert_eq!(crate::doctor::bridge::check(&facts)[0].status, Status::Skipped);
+        assert_eq!(
+            crate::commands::doctor::checks::bridge::check(&facts)[0].status,
+            Status::Skipped
+        );
     }
 }
 

@@ -8,9 +8,9 @@ use kube::api::ListParams;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::checks::{Facts, Read};
 use super::rehearsal::SurgeSettings;
 use crate::api::{ApiKind, Session, optional};
-use crate::doctor::{Facts, Read};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -68,7 +68,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::doctor::tests::protected;
+    use crate::commands::doctor::checks::tests::protected;
     use crate::mock;
 
     #[tokio::test]

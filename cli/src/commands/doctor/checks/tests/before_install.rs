@@ -291,7 +291,8 @@ fn a_limit_range_or_a_quota_that_rejects_a_default_pod_is_a_warning() {
 
 #[test]
 fn the_default_resources_are_those_of_the_chart() {
-    let values: Value = serde_saphyr::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
+    let values: Value =
+        serde_saphyr::from_str(include_str!("../../../../../../deploy/chart/values.yaml")).unwrap();
     assert_eq!(values["storage"]["size"], resources::CLAIM_SIZE);
     for one in &resources::DEFAULTS {
         let component = &values[one.name.trim_start_matches("drydock-")];

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use drydock_drain::surge::SurgeMode;
 
 use super::*;
+use crate::commands::doctor::checks::tests::protected;
+use crate::commands::doctor::checks::{Status as Verdict, diagnose, text};
 use crate::components::NAME_LABEL;
 use crate::components::SERVER;
-use crate::doctor::tests::protected;
-use crate::doctor::{Status as Verdict, diagnose, text};
 use crate::mock;
 use crate::terminal::Colour;
 
