@@ -24,7 +24,6 @@ pub mod controller;
 mod data_loss;
 mod duration;
 pub mod error;
-pub mod explain;
 #[cfg(test)]
 mod golden;
 mod kubectl_filter;
@@ -37,9 +36,7 @@ mod odd_values;
 mod other_drains;
 mod output;
 mod plan;
-mod preflight;
 pub mod progress;
-mod report;
 mod restored;
 mod rollout;
 mod rollout_counts;

@@ -12,13 +12,13 @@ use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use super::explain::text::render;
 use super::explain::{explain_one, one_line};
 use crate::api::Session;
 use crate::args::{EvictFlags, Format};
 use crate::cluster::installation;
 use crate::concurrent::{each, try_flat};
 use crate::error::Error;
-use crate::explain::render;
 use crate::output::{list, print, print_as};
 use crate::terminal::Terminal;
 use crate::wait::Poller;

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::intercepted::{hook_hints, intercepted, keep_earlier};
 use super::report::epilogue;
+use super::report::summary::ReportSubject;
 use crate::api::Session;
 use crate::args::Format;
 use crate::cluster::installation;
@@ -22,7 +23,6 @@ use crate::error::Error;
 use crate::output::print;
 use crate::progress::history::ProgressHistory;
 use crate::progress::{DrainSnapshot, lines, screen};
-use crate::report::ReportSubject;
 use crate::terminal::{Terminal, note, printable};
 use crate::wait::Poller;
 use crate::wait::frame::Frame;

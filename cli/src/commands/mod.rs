@@ -12,14 +12,11 @@ mod follow;
 mod intercepted;
 mod interceptors;
 mod other_blockers;
-mod past;
 mod preflight;
 mod protected;
-mod related_objects;
 mod release;
 mod report;
 mod rollout;
-mod selection;
 mod status;
 mod ui;
 

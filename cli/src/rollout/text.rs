@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use super::advice::RolloutExplanation;
 use super::progress::{RolloutProgress, RolloutState};
-use crate::explain::FieldWriter;
+use crate::commands::explain::text::FieldWriter;
 use crate::rollout_counts::{counts, done_and_untriggered};
 use crate::table::table;
 use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};

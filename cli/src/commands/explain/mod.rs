@@ -2,6 +2,11 @@
 //!
 //! A *request* is an EvictionRequest, and a *maintenance* is a NodeMaintenance.
 
+mod past;
+mod related_objects;
+mod selection;
+pub(super) mod text;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
@@ -22,9 +27,8 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use serde::Serialize;
 
-use super::past;
-use super::related_objects::related_objects;
-use super::selection::{SelectedObjects, nodes_under, one_node};
+use self::related_objects::related_objects;
+use self::selection::{SelectedObjects, nodes_under, one_node};
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::cluster::installation;
@@ -120,7 +124,7 @@ fn render(explained: &ExplainOutput, clock: &dyn Clock) -> String {
         .explanations
         .iter()
         .chain(&explained.others)
-        .map(|explanation| crate::explain::render(explanation, clock.now(), columns, colour))
+        .map(|explanation| self::text::render(explanation, clock.now(), columns, colour))
         .collect();
     parts.extend(explained.vanished.iter().cloned());
     if let Some(caveat) = &explained.caveat {

@@ -3,6 +3,8 @@
 //! The source is the history: a `ConfigMap` that the controller's recorder writes, some seconds behind the cluster. The recorder
 //! has its own Lease, on which it publishes a watermark: the time up to which the history is complete.
 
+pub(super) mod summary;
+
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
@@ -20,6 +22,7 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::summary::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::api::Session;
 use crate::args::{Format, ReportFlags};
 use crate::cluster::installation;
@@ -27,7 +30,6 @@ use crate::components::DEFAULT_NAMESPACE;
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::error::Error;
 use crate::output::print_as_or;
-use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::rollout_counts;
 use crate::terminal::{Terminal, note, printable};
 use crate::wait::interrupt::within;

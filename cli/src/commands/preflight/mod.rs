@@ -1,5 +1,7 @@
 //! `preflight`: reads the cluster, predicts a drain of the given nodes, and prints what would block the drain or harm workloads.
 
+mod text;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
@@ -13,6 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::ResourceExt;
 
+use self::text::PreflightResult;
 use crate::api::Session;
 use crate::args::{Format, PreflightFlags};
 use crate::cluster::tolerant_reader::TolerantReader;
@@ -21,7 +24,6 @@ use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
 use crate::output::print_with_verdict;
-use crate::preflight::PreflightResult;
 use crate::restored;
 use crate::terminal::{Terminal, note};
 use crate::unread::UnreadResource;

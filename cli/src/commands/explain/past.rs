@@ -12,11 +12,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::ListParams;
 
-use super::report::of_period;
 use crate::api::Session;
 use crate::cluster::tolerant_reader::TolerantReader;
+use crate::commands::report::of_period;
+use crate::commands::report::summary::Report;
 use crate::error::Error;
-use crate::report::Report;
 
 /// How many of a workload's latest disruptions are shown.
 const LATEST: usize = 3;

@@ -21,7 +21,7 @@ const QUOTE: &str = "| ";
 
 /// The explanation as text, with its sentences wrapped at `columns`. The heading and commands are never wrapped.
 #[must_use]
-pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour: Colour) -> String {
+pub(crate) fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour: Colour) -> String {
     let mut text = FieldWriter {
         lines: Vec::new(),
         columns,

@@ -16,7 +16,7 @@ const NODES_UNREAD: &str = "You have no permission to read nodes, so cordons, no
 
 /// The pods and nodes that the argument of `explain` refers to.
 #[derive(Default)]
-pub(super) struct SelectedObjects {
+pub(crate) struct SelectedObjects {
     pub(super) pods: Vec<Pod>,
     pub(super) nodes: Vec<Node>,
     /// The names of the nodes that the user may not read.
