@@ -71,7 +71,7 @@ const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
         "hyper",
         &[
             "apiserver/src/http",
-            "cli/src/ui/server.rs",
+            "cli/src/commands/ui/server.rs",
             "connect/src",
             "controller/src",
             "installer/src/listener.rs",

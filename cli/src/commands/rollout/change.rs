@@ -17,6 +17,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::follow::{RolloutGoal, follow};
+use super::progress::{RolloutProgress, RolloutState};
 use super::read::{record, strip_kind_prefix};
 use crate::api::{Session, typed};
 use crate::args::{RolloutTarget, WaitFlags, node_name};
@@ -25,7 +26,6 @@ use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print_as_or};
-use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::terminal::{note, printable, quoted};
 
 /// How many times a patch is retried after a conflict. Each status update by the controller can cause one.

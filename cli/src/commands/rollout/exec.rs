@@ -22,11 +22,11 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::advice::report_success;
 use crate::api::{Session, optional};
 use crate::cluster::maintenance::has_ended;
 use crate::commands::follow::{DrainGoal, observe};
 use crate::error::Error;
-use crate::rollout::advice::report_success;
 use crate::terminal::note;
 use crate::wait::interrupt::interruptible;
 use crate::wait::{Poller, REPEAT};

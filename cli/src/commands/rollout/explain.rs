@@ -4,16 +4,16 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
 use kube::api::ListParams;
 
+use super::advice::{RolloutExplanation, SkippableNodes};
 use super::job;
+use super::progress::RolloutState;
 use super::read::{observe, own_nodes, postponed, prefixed};
+use super::text;
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::cluster::read::list_nodes;
 use crate::error::Error;
 use crate::output::print_as_or;
-use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
-use crate::rollout::progress::RolloutState;
-use crate::rollout::text;
 use crate::terminal::Terminal;
 use crate::wait::repeat::{WatchState, repeat};
 

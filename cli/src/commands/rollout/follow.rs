@@ -8,15 +8,15 @@ use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 
 use super::exec::ExecRunner;
+use super::progress::{RolloutProgress, RolloutState};
 use super::read::{observe, record};
+use super::text;
 use crate::api::Session;
 use crate::args::Format;
 use crate::commands::report::epilogue;
 use crate::commands::report::summary::ReportSubject;
 use crate::error::Error;
 use crate::output::{abridged, print};
-use crate::rollout::progress::{RolloutProgress, RolloutState};
-use crate::rollout::text;
 use crate::terminal::{Terminal, note, printable};
 use crate::wait::Poller;
 use crate::wait::frame::Frame;

@@ -14,10 +14,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{ListParams, PostParams};
 use serde_json::json;
 
+use super::job_selector;
 use crate::api::{DryRun, Session, typed};
 use crate::cluster::installation;
 use crate::controller::CONTROLLER;
-use crate::rollout::job_selector;
 
 /// How many Jobs are examined at a time.
 const CONCURRENT_JOBS: usize = 8;

@@ -1,5 +1,9 @@
 //! `rollout`: starts, shows and changes NodeRollouts.
+//!
+//! `advice`, `job_selector`, `preview`, `progress`, `record`, `settings` and `text` are pure: they turn a NodeRollout and its
+//! nodes into data and text, for the terminal and the web page.
 
+pub(super) mod advice;
 mod change;
 mod create;
 mod exec;
@@ -7,9 +11,17 @@ mod explain;
 mod follow;
 mod gates;
 mod job;
+mod job_selector;
+mod preview;
+pub(super) mod progress;
 mod read;
+mod record;
+mod settings;
 mod start;
 mod status;
+#[cfg(test)]
+mod tests;
+mod text;
 mod waits;
 
 use drydock_machinery::clock::Clock;

@@ -15,6 +15,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 
+use super::progress::RolloutProgress;
+use super::record::RolloutRecord;
 use crate::api::Session;
 use crate::cluster::{installation, read};
 use crate::commands::check;
@@ -22,8 +24,6 @@ use crate::components::SERVER;
 use crate::components::component;
 use crate::concurrent::each;
 use crate::error::Error;
-use crate::rollout::progress::RolloutProgress;
-use crate::rollout::record::RolloutRecord;
 use crate::terminal::{note, printable};
 
 /// The name in `nr/NAME`, or after a longer form of that prefix. `None` if the word has no such prefix.

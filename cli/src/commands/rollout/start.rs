@@ -21,6 +21,8 @@ use super::change::update;
 use super::create::create;
 use super::exec::ExecRunner;
 use super::follow::{RolloutGoal, follow};
+use super::preview::Preview;
+use super::progress::{RolloutProgress, RolloutState, describe};
 use super::read::{own_nodes, postponed};
 use super::{gates, job, waits};
 use crate::api::{DryRun, Session, merged, optional, typed};
@@ -31,8 +33,6 @@ use crate::commands::drain::custom_entries;
 use crate::commands::{check, protected};
 use crate::error::Error;
 use crate::output::{print, print_as};
-use crate::rollout::preview::Preview;
-use crate::rollout::progress::{RolloutProgress, RolloutState, describe};
 use crate::terminal::{note, printable, quoted};
 use crate::wait::interrupt::interruptible;
 

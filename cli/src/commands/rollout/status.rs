@@ -6,17 +6,17 @@ use kube::Resource as _;
 use kube::api::ListParams;
 use serde_json::Value;
 
+use super::advice::{SkippableNodes, advise};
 use super::follow::{RolloutGoal, follow};
+use super::progress::RolloutProgress;
 use super::read::{observe, record, strip_kind_prefix};
+use super::text;
 use crate::api::Session;
 use crate::args::{Format, RolloutStatusFlags};
 use crate::cluster::installation;
 use crate::commands::status::warn_if_stale;
 use crate::error::Error;
 use crate::output::{as_list, print, print_as, print_as_or};
-use crate::rollout::advice::{SkippableNodes, advise};
-use crate::rollout::progress::RolloutProgress;
-use crate::rollout::text;
 use crate::terminal::Terminal;
 use crate::wait::repeat::{WatchState, repeat};
 

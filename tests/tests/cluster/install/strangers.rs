@@ -31,7 +31,7 @@ const MARKER: &str = "zq7marker";
 /// The files that accept connections. The test calls what each of them serves.
 const LISTENERS: [&str; 4] = [
     "apiserver/src/http/listener.rs",
-    "cli/src/ui/server.rs",
+    "cli/src/commands/ui/server.rs",
     "controller/src/runtime/listener.rs",
     "installer/src/listener.rs",
 ];

@@ -17,10 +17,10 @@ use self::nodes::Zone;
 use self::other_drains::OtherDrain;
 use super::cache::{Cache, Eviction, Health, WatchStatus};
 
+use crate::commands::rollout::advice::RolloutExplanation;
 use crate::data_loss::{DataLossWarning, data_loss_warnings};
 use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::restored;
-use crate::rollout::advice::RolloutExplanation;
 use crate::same_cluster::SameCluster;
 use crate::standing::Standing;
 

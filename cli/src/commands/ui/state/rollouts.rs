@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
-use crate::rollout::progress::{RolloutProgress, RolloutState};
+use crate::commands::rollout::advice::{RolloutExplanation, SkippableNodes};
+use crate::commands::rollout::progress::{RolloutProgress, RolloutState};
 use crate::same_cluster::SameCluster;
 
 /// A node's phase in one rollout.

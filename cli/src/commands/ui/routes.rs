@@ -11,18 +11,18 @@ const ASSETS: [(&str, &str, &str); 4] = [
     (
         "",
         "text/html; charset=utf-8",
-        include_str!("../../ui/index.html"),
+        include_str!("../../../ui/index.html"),
     ),
-    ("icon.svg", "image/svg+xml", include_str!("../../ui/icon.svg")),
+    ("icon.svg", "image/svg+xml", include_str!("../../../ui/icon.svg")),
     (
         "main.css",
         "text/css; charset=utf-8",
-        include_str!("../../ui/bundle/main.css"),
+        include_str!("../../../ui/bundle/main.css"),
     ),
     (
         "main.js",
         "text/javascript; charset=utf-8",
-        include_str!("../../ui/bundle/main.js"),
+        include_str!("../../../ui/bundle/main.js"),
     ),
 ];
 

@@ -1,4 +1,14 @@
-//! `ui`: serves a read-only web page until Ctrl-C.
+//! `ui`: serves a read-only web page until Ctrl-C. The browser's half is in `cli/ui`.
+//!
+//! ```text
+//! the cluster ──▶ watch ──▶ cache ──▶ state (pure) ──▶ server, routes (pure) ──▶ the browser
+//! ```
+
+mod cache;
+mod routes;
+mod server;
+mod state;
+mod watch;
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -13,6 +23,11 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
+use self::cache::{Cache, Health};
+use self::routes::{Query, json, text};
+use self::server::Server;
+use self::state::{State, state};
+use self::watch::watch;
 use super::check::forecast::Detail;
 use super::end::explain_deleted_node;
 use super::explain::{ExplainOutput, ExplainTarget, explain_subject};
@@ -27,11 +42,6 @@ use crate::other_drains::is_under_way;
 use crate::output::print;
 use crate::standing::Standing;
 use crate::terminal::{note, printable};
-use crate::ui::cache::{Cache, Health};
-use crate::ui::routes::{Query, json, text};
-use crate::ui::server::Server;
-use crate::ui::state::{State, state};
-use crate::ui::watch::watch;
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);

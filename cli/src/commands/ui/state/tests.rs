@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::typed;
+use crate::commands::ui::cache::{Cached, Store};
 use crate::error::Error;
-use crate::ui::cache::{Cached, Store};
 
 fn put<K: Cached>(store: &mut Store<K>, object: &Value) -> bool {
     store.apply(Event::Apply(typed(object).unwrap()))

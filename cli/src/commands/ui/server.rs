@@ -68,7 +68,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::ui::routes::json;
+    use crate::commands::ui::routes::json;
 
     #[tokio::test]
     async fn a_server_listens_on_loopback_and_accepts_only_its_own_token() {
