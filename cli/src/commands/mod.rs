@@ -1,7 +1,6 @@
 //! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
 
 pub(crate) mod check;
-mod compatible;
 mod cordon;
 mod doctor;
 mod drain;
@@ -9,11 +8,8 @@ mod end;
 mod evict;
 mod explain;
 mod follow;
-mod intercepted;
 mod interceptors;
-mod other_blockers;
 mod preflight;
-mod protected;
 mod release;
 mod report;
 mod rollout;
@@ -51,7 +47,7 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
     let result = match command {
         // These commands handle Ctrl-C themselves, since they must clean up afterwards.
         Command::Drain(flags) if command.is_compatible() => {
-            compatible::run(&session, flags, &SystemClock).await
+            drain::compatible::run(&session, flags, &SystemClock).await
         }
         Command::Rollout(RolloutCommand::Start(flags)) if flags.exec.is_some() => {
             Box::pin(dispatch(&session, program)).await

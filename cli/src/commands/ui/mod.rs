@@ -31,7 +31,7 @@ use self::watch::watch;
 use super::check::forecast::Detail;
 use super::end::explain_deleted_node;
 use super::explain::{ExplainOutput, ExplainTarget, explain_subject};
-use super::other_blockers::other_blockers;
+use super::status::other_blockers::other_blockers;
 use super::{check, report};
 use crate::api::Session;
 use crate::args::CheckFlags;

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::output::abridged;
 
 /// Fails if a pod would block the drain of `facts` under an option that its spec leaves unset.
-pub(super) fn refuse(facts: &ClusterFacts) -> Result<(), Error> {
+pub(crate) fn refuse(facts: &ClusterFacts) -> Result<(), Error> {
     let protected = protected_pods(facts);
     let mut lines = Vec::new();
     for (protection, problem, flag, loss, keep) in [

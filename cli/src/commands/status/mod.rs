@@ -3,6 +3,8 @@
 //! The history is the `ConfigMap` in which the controller records past drains, and whether Drydock's server has lost stored
 //! objects.
 
+pub(super) mod other_blockers;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,10 +24,10 @@ use kube::api::ListParams;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use self::other_blockers::other_blockers;
 use super::end::{explain_deleted_node, strip_kind_prefix};
+use super::follow::intercepted::intercepted;
 use super::follow::{DrainGoal, ObservedDrain, follow, observe_permitted, read_nodes, warn_of_stored_status};
-use super::intercepted::intercepted;
-use super::other_blockers::other_blockers;
 use super::report::store_loss;
 use crate::api::{Session, typed};
 use crate::args::{Format, StatusFlags};

@@ -22,11 +22,11 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 
-use super::cordon;
-use super::follow::{DrainGoal, observe};
 use crate::api::{DryRun, Session};
 use crate::args::DrainFlags;
 use crate::cluster::{maintenance, read};
+use crate::commands::cordon;
+use crate::commands::follow::{DrainGoal, observe};
 use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::kubectl_filter::{FilteredPods, exceeded_limit, filter};
@@ -40,7 +40,7 @@ use crate::wait::{Poller, REPEAT};
 /// The poll interval, the same as kubectl's.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
+pub(crate) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
     let spec = NodeMaintenanceSpec {
         reason: flags.reason.clone(),
         ..flags.options.spec()?

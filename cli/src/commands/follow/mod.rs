@@ -1,6 +1,8 @@
 //! Polls a drain's NodeMaintenance ("maintenance") until it reaches a [`DrainGoal`]. Shows the progress as a live screen on a
 //! terminal, and as plain lines elsewhere.
 
+pub(super) mod intercepted;
+
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::intercepted::{hook_hints, intercepted, keep_earlier};
+use self::intercepted::{hook_hints, intercepted, keep_earlier};
 use super::report::epilogue;
 use super::report::summary::ReportSubject;
 use crate::api::Session;

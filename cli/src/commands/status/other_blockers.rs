@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 
-use super::explain::explain_pods;
 use crate::api::Session;
 use crate::cluster::read::{FEW_NODES, pods_on};
+use crate::commands::explain::explain_pods;
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
@@ -22,7 +22,7 @@ use crate::standing::Standing;
 
 /// Callers poll this, so it reads only the first [`FEW_NODES`] of `nodes`, and explains only the pods whose PDBs are closed.
 /// `cached_nodes` has all nodes of the cluster, or is empty.
-pub(super) async fn other_blockers(
+pub(crate) async fn other_blockers(
     session: &Session,
     nodes: &[String],
     cached_nodes: Vec<Node>,

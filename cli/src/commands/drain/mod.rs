@@ -1,5 +1,8 @@
 //! `drain`: creates a NodeMaintenance ("maintenance"), or updates the one that an earlier `drain` of the same nodes created.
 
+pub(super) mod compatible;
+pub(super) mod protected;
+
 use drydock_client::nodemaintenance::{
     DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
 };
@@ -10,7 +13,7 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::follow::{DrainGoal, follow};
-use super::{preflight, protected};
+use super::preflight;
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
 use crate::cluster::maintenance::{self, has_ended, hashed_name, is_active, name_for};

@@ -24,7 +24,7 @@ const MOST_HOOKS: usize = 3;
 
 /// The active interceptors of a sample of the drain's pods. Omits the pods in the NodeMaintenance's `status.blockers`, and
 /// ignores failed reads, since the list is only displayed.
-pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<ActiveInterceptor> {
+pub(crate) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<ActiveInterceptor> {
     let Some(status) = &maintenance.status else {
         return Vec::new();
     };
@@ -63,7 +63,7 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
 ///
 /// A hook may limit how many pods it handles at a time. Each of those pods then holds a *slot*. The messages in `status.blockers`
 /// have similar details, but the progress display truncates those messages.
-pub(super) async fn hook_hints(
+pub(crate) async fn hook_hints(
     session: &Session,
     maintenance: &NodeMaintenance,
 ) -> Vec<(String, Option<String>)> {
@@ -107,7 +107,7 @@ pub(super) async fn hook_hints(
 /// whose pod has become a blocker. Keeps at most [`MOST_PODS`] entries.
 ///
 /// A pod's absence from the new sample proves nothing: other pods may have displaced the pod, or a read may have failed.
-pub(super) async fn keep_earlier(
+pub(crate) async fn keep_earlier(
     session: &Session,
     earlier: &[ActiveInterceptor],
     snapshot: &mut DrainSnapshot,
