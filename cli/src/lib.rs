@@ -2,10 +2,12 @@
 //!
 //! Start at [`run`]. A command reads objects ([`api`]), hands them to pure code, and prints what comes back.
 //!
+//! Each command has one file or folder in `commands`, with its reads and its output. The other modules are what commands share.
+//!
 //! ```text
-//! args ──▶ commands ──▶ api ──▶ the cluster
+//! args ──▶ commands ──▶ cluster, wait ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ check, doctor, explain, preflight, progress, report, rollout (pure: objects in, text or data out)
+//!              └──▶ progress, standing, table, terminal, … (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it uses only the cluster's public APIs, so every change that it makes there can also be made

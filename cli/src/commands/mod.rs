@@ -1,4 +1,6 @@
-//! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
+//! Runs the plugin's commands. Each submodule is a command, or a pair of them. In a folder, `mod.rs` runs the command.
+//!
+//! `follow` is the wait for a drain, which `drain`, `status --watch`, `complete` and `cancel` share.
 
 pub(crate) mod check;
 mod cordon;

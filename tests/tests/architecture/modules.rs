@@ -68,6 +68,19 @@ fn files_do_not_import_each_other_in_circles() {
 }
 
 #[test]
+fn the_plugins_folder_of_commands_holds_only_commands() {
+    let flags = fs::read_to_string(root().join("docs/reference/flags.md")).expect("the page can be read");
+    let entries = fs::read_dir(root().join("cli/src/commands")).expect("the folder can be read");
+    let others: BTreeSet<String> = entries
+        .map(|entry| entry.expect("an entry can be read").path())
+        .filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()))
+        .filter(|name| !flags.contains(&format!("### kubectl-drydock {name}\n")))
+        .collect();
+    // `end` is `complete` and `cancel`. `follow` prints a report after a drain, so it cannot be below the commands.
+    assert_eq!(Vec::from_iter(others), ["end", "follow", "mod"]);
+}
+
+#[test]
 fn files_are_no_longer_than_600_lines_of_code_before_their_tests() {
     let mut too_long = Vec::new();
     let folders = fs::read_dir(root()).expect("the workspace can be read");

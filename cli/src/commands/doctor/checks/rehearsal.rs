@@ -1,4 +1,4 @@
-//! Turns the dry runs of a surge into `doctor`'s findings. `commands::rehearsal` sends the dry runs.
+//! Turns the dry runs of a surge into `doctor`'s findings. `doctor::rehearsal` sends the dry runs.
 //!
 //! A surge starts a pod's replacement before the eviction. Three of its writes are tried: creating the pod's EvictionRequest,
 //! detaching the pod from its ReplicaSet, and creating the replacement. An admission policy or webhook may deny any of them. The
