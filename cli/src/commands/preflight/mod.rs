@@ -312,10 +312,10 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_pdb_permission_names_the_manifest_that_grants_it() {
+    fn a_missing_pdb_permission_names_the_role_that_grants_it() {
         let mut checked = PreflightResult::default();
         checked.unread.explain(UnreadResource::Budgets, "forbidden");
         let error = blocks(&checked).unwrap_err().to_string();
-        assert!(error.contains("deploy/rbac/people.yaml"), "{error}");
+        assert!(error.contains("drydock-node-operator"), "{error}");
     }
 }

@@ -428,7 +428,7 @@ fn advice_is_about_the_closed_gate_and_never_removes_a_guard() {
     let closed = |name: &str, spec: Value| {
         let blocked = condition("Blocked", "Gate", &format!("gate \"{name}\" is false"));
         explained(&triggered(
-            &json!({"spec": spec, "status": {"conditions": [blocked]}}),
+            &json!({"spec": spec, "status": {"blockedGate": name, "conditions": [blocked]}}),
         ))
     };
     let commands = |explained: RolloutExplanation| -> Vec<String> {
