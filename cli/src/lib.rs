@@ -2,10 +2,12 @@
 //!
 //! Start at [`run`]. A command reads objects ([`api`]), hands them to pure code, and prints what comes back.
 //!
+//! Each command has one file or folder in `commands`, with its reads and its output. The other modules are what commands share.
+//!
 //! ```text
-//! args ──▶ commands ──▶ api ──▶ the cluster
+//! args ──▶ commands ──▶ cluster, wait ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ check, doctor, explain, preflight, progress, report, rollout (pure: objects in, text or data out)
+//!              └──▶ progress, standing, table, terminal, … (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it uses only the cluster's public APIs, so every change that it makes there can also be made
@@ -14,7 +16,7 @@
 pub mod api;
 pub mod args;
 mod bool_flag;
-mod check;
+mod cluster;
 mod commands;
 mod completion;
 mod components;
@@ -22,11 +24,8 @@ mod concurrent;
 pub mod connection;
 pub mod controller;
 mod data_loss;
-mod doctor;
-mod dump;
 mod duration;
 pub mod error;
-pub mod explain;
 #[cfg(test)]
 mod golden;
 mod kubectl_filter;
@@ -39,11 +38,9 @@ mod odd_values;
 mod other_drains;
 mod output;
 mod plan;
-mod preflight;
 pub mod progress;
-mod report;
 mod restored;
-mod rollout;
+mod rollout_counts;
 mod same_cluster;
 mod selectors;
 mod standing;
@@ -51,15 +48,15 @@ mod table;
 pub mod terminal;
 mod transport;
 mod trigger;
-mod ui;
 mod unread;
 mod unreadable;
+mod wait;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+pub use self::commands::check::dump::fuzz_read as fuzz_read_dump;
 use crate::args::{Command, ParsedArgs};
-pub use crate::dump::fuzz_read as fuzz_read_dump;
 use crate::error::{Error, ExitStatus};
 
 /// Runs the command, prints its output and any error, and returns an exit code from [`ExitStatus`].

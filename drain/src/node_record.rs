@@ -9,7 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{DRAINED_MESSAGE, PlanPosition};
+use crate::phrases;
+use crate::plan::PlanPosition;
 
 /// The content of the annotation, stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -122,7 +123,7 @@ impl NodeRecord {
     /// Whether the node is drained.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.message == DRAINED_MESSAGE
+        self.message == phrases::DRAINED
     }
 }
 

@@ -1,8 +1,8 @@
-//! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
+//! Runs the plugin's commands. Each submodule is a command, or a pair of them. In a folder, `mod.rs` runs the command.
+//!
+//! `follow` is the wait for a drain, which `drain`, `status --watch`, `complete` and `cancel` share.
 
-mod bridge_probe;
-mod check;
-mod compatible;
+pub(crate) mod check;
 mod cordon;
 mod doctor;
 mod drain;
@@ -10,39 +10,22 @@ mod end;
 mod evict;
 mod explain;
 mod follow;
-mod installation;
-mod intercepted;
 mod interceptors;
-mod interrupt;
-mod maintenance;
-mod opt_ins;
-mod other_blockers;
-mod past;
-mod poll_pause;
 mod preflight;
-mod protected;
-mod read;
-mod rehearsal;
-mod related_objects;
 mod release;
-mod repeat;
 mod report;
 mod rollout;
-mod selection;
 mod status;
-mod tolerant_reader;
 mod ui;
-mod wait;
-mod working_jobs;
 
 use drydock_machinery::clock::SystemClock;
 
 use self::follow::DrainGoal;
-use self::interrupt::interruptible;
 use crate::api::Session;
 use crate::args::{Command, ParsedArgs, RolloutCommand};
 use crate::error::Error;
 use crate::terminal::quoted;
+use crate::wait::interrupt::interruptible;
 
 /// Runs a command to its end.
 pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
@@ -66,7 +49,7 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
     let result = match command {
         // These commands handle Ctrl-C themselves, since they must clean up afterwards.
         Command::Drain(flags) if command.is_compatible() => {
-            compatible::run(&session, flags, &SystemClock).await
+            drain::compatible::run(&session, flags, &SystemClock).await
         }
         Command::Rollout(RolloutCommand::Start(flags)) if flags.exec.is_some() => {
             Box::pin(dispatch(&session, program)).await
@@ -89,7 +72,7 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
     }
 }
 
-async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> {
+pub(crate) async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> {
     let clock = &SystemClock;
     match &program.command {
         Command::Check(flags) => {

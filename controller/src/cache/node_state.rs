@@ -10,7 +10,6 @@ use drydock_client::nodemaintenance::{
 use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
 pub use drydock_drain::node_record::{NodeRecord, RecordedMaintenance, is_under_maintenance, record};
 use drydock_drain::nodes::is_cordoned;
-pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
 use drydock_drain::scale_down::ScaleDownProtector;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
@@ -267,7 +266,7 @@ mod tests {
             (cordon(Stage::Cordon, ""), false),
             (cordon(Stage::Drain, "Draining"), true),
             (NodeAction::FixMetadata(OutdatedMetadata::default()), true),
-            (cordon(Stage::Drain, DRAINED_MESSAGE), false),
+            (cordon(Stage::Drain, drydock_drain::phrases::DRAINED), false),
             (cordon(Stage::Drain, "Draining"), true),
             (
                 NodeAction::Release {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_connect::objects::Api;
 use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
-use drydock_drain::rollout::legacy_messages::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;
@@ -34,7 +33,7 @@ pub enum JobTemplateError {
     /// The CronJob is not suspended, so it would also run on its schedule.
     NotSuspended,
     /// Creating the Job has failed, in a dry run or for real. Also used if the dry run of its pod has failed without a verdict,
-    /// as after a timeout.
+    /// as after a timeout, or for lack of a permission.
     Rejected(Error),
     /// Admission would reject the pod, for this cause.
     PodRejected(String),
@@ -58,7 +57,7 @@ impl JobTemplateError {
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
             Self::PodRejected(cause) => {
                 let cause = cut(cause, MAX_CAUSE_BYTES);
-                format!("The namespace {REJECTS_POD} of {name}: {cause}.")
+                format!("The namespace rejects the pod of {name}: {cause}.")
             }
         }
     }

@@ -58,9 +58,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
 };
-use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
+use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
+use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
 use drydock_drain::request_labels::BRIDGE_MANAGER;
 use drydock_drain::webhooks::AdmissionWebhook;
 use jiff::Timestamp;
@@ -227,9 +228,7 @@ impl Bridge {
             return Ok((PassReason::Own.outcome(), Answer::Allow { warning }));
         }
         if is_probe {
-            // Plugins before release 0.11 send no precondition. They would print the warning, and fail with `--warnings-as-errors`.
-            let warns = review.precondition.is_some();
-            return Ok((PassReason::Absent.outcome(), Answer::Probed { warns }));
+            return Ok((PassReason::Absent.outcome(), Answer::Probed));
         }
         if !review.has_valid_names() {
             return Ok(allow(PassReason::Absent));

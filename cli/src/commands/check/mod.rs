@@ -1,0 +1,509 @@
+//! `check`: reads a cluster or its dump once, and predicts a drain of each node in turn.
+//!
+//! The *bridge* is our eviction webhook, through which other programs' drains wait for Drydock. A *rollout* is a NodeRollout.
+
+pub(crate) mod dump;
+pub(super) mod forecast;
+
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::NodeMaintenanceSpec;
+use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
+use drydock_connect::objects::is_placeholder;
+use drydock_drain::node_drain::DeadlineSetting;
+use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict, propose_opt_ins};
+use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
+use drydock_drain::self_test::NAMESPACE_FLAG;
+use drydock_drain::surge::SurgeMode;
+use drydock_drain::trim;
+use drydock_machinery::clock::Clock;
+use drydock_machinery::rollout::{child_spec, max_unavailable};
+use futures_util::FutureExt as _;
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use kube::ResourceExt;
+use kube::api::ListParams;
+
+use self::dump::Dump;
+use self::forecast::{Detail, Forecast, InstallationState};
+use super::preflight::{namespaces_of, read_drydock, read_workloads};
+use crate::api::Session;
+use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
+use crate::cluster::installation;
+use crate::cluster::read::list_nodes;
+use crate::cluster::tolerant_reader::TolerantReader;
+use crate::connection::ConnectionFlags;
+use crate::error::Error;
+use crate::output::print_with_verdict;
+use crate::terminal::{Colour, Terminal, note, printable};
+use crate::unread::{UnreadReason, UnreadResource};
+
+/// The chart's defaults of `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. By default, the bridge handles all drains, and
+/// excludes no namespace but Drydock's own.
+const CHART_DEFAULTS: (SurgeMode, bool, DeadlineSetting) =
+    (SurgeMode::Annotated, true, DeadlineSetting::Auto);
+
+/// What is checked.
+struct CheckScope<'a> {
+    /// The names of the nodes to check; empty for all nodes.
+    nodes: Vec<String>,
+    namespace: Option<&'a str>,
+    spec: NodeMaintenanceSpec,
+    scenario: UpgradeScenario,
+    /// The pods from a dump. If this is `None`, they are listed from the cluster.
+    pods: Option<Vec<PackedPod>>,
+    /// Whether the objects come from several files, which were saved at different times.
+    is_saved_gradually: bool,
+}
+
+pub(super) async fn run(
+    session: &Session,
+    namespace: Option<&str>,
+    flags: &CheckFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    report(
+        &Box::pin(of_cluster(session, namespace, flags, clock)).await?,
+        flags,
+    )
+}
+
+pub(super) async fn run_on_dump(
+    connection: &ConnectionFlags,
+    flags: &CheckFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    report(&Box::pin(of_dump(connection, flags, clock)).await?, flags)
+}
+
+fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
+    let result = print_with_verdict(verdict(forecast, &flags.fail_on), flags.output, forecast, || {
+        let (detail, columns) = match flags.output {
+            Some(Format::Wide) => (Detail::Wide, usize::MAX / 2),
+            _ => (Detail::Brief, Terminal::size().0),
+        };
+        forecast
+            .summary(detail)
+            .render(columns, Terminal::detect().colour)
+    });
+    for ignore in flags
+        .ignore
+        .iter()
+        .filter(|ignore| !forecast.upgrade.uses_ignore(ignore))
+    {
+        note(&format!(
+            "Warning: --ignore {ignore} matches no finding. Name a workload as NAMESPACE/NAME; -o wide lists all findings."
+        ));
+    }
+    result
+}
+
+fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
+    if forecast.fails(|outcome, is_warning| fail_on.iter().any(|level| level.includes(outcome, is_warning))) {
+        return Err(Error::Blocked);
+    }
+    if forecast.not_checked.has(UnreadResource::Budgets) {
+        let unknown = |why: &str| format!("it is unknown whether PDBs block a drain: {why}");
+        return Err(match &forecast.absent_kinds {
+            Some(absent) if !absent.contains(&"PodDisruptionBudget") => {
+                Error::IncompleteDump(unknown("the dump lacks their status."))
+            }
+            Some(_) => Error::IncompleteDump(unknown("kubectl cluster-info dump leaves them out.")),
+            None => Error::Forbidden(unknown("check needs permission to list poddisruptionbudgets")),
+        });
+    }
+    if forecast.not_checked.has(UnreadResource::Undecodable) {
+        return Err(Error::Undecodable);
+    }
+    let lacks = |subject| forecast.absent_kinds.is_some() && forecast.not_checked.has(subject);
+    if lacks(UnreadResource::Pods) || lacks(UnreadResource::Nodes) {
+        let what = if lacks(UnreadResource::Pods) {
+            "pods. Were they listed with a filter, or without -A?"
+        } else {
+            "nodes."
+        };
+        return Err(Error::IncompleteDump(format!(
+            "the check is incomplete, since the dump lacks {what}"
+        )));
+    }
+    Ok(())
+}
+
+/// The NodeMaintenance spec with which a rollout drains each node, with the plugin's defaults.
+fn default_drain() -> NodeMaintenanceSpec {
+    DrainOptions::default().with_defaults(child_spec(&MaintenanceTemplate::default(), ""))
+}
+
+pub(super) async fn of_cluster(
+    session: &Session,
+    namespace: Option<&str>,
+    flags: &CheckFlags,
+    clock: &dyn Clock,
+) -> Result<Forecast, Error> {
+    let scope = scope(session, namespace, flags).await?;
+    Ok(Box::pin(forecast(session, scope, clock)).await?.0)
+}
+
+async fn of_dump(
+    connection: &ConnectionFlags,
+    flags: &CheckFlags,
+    clock: &dyn Clock,
+) -> Result<Forecast, Error> {
+    let namespace = connection.namespace.as_deref().filter(|name| !name.is_empty());
+    let dump = Dump::read(&flags.filename)?.open(namespace, connection.same_cluster(), clock.now());
+    if let Some(warning) = &dump.warning {
+        note(&format!("Warning: {}", printable(warning)));
+    }
+    let mut scope = scope(&dump.session, namespace, flags).await?;
+    (scope.pods, scope.is_saved_gradually) = (Some(dump.pods), dump.has_several_files);
+    let (mut forecast, _) = Box::pin(forecast(&dump.session, scope, clock)).await?;
+    for (subject, why) in dump.missing_subjects {
+        forecast.not_checked.explain(subject, why);
+    }
+    forecast.absent_kinds = Some(dump.absent_kinds);
+    Ok(forecast)
+}
+
+async fn scope<'a>(
+    session: &Session,
+    namespace: Option<&'a str>,
+    flags: &CheckFlags,
+) -> Result<CheckScope<'a>, Error> {
+    let mut nodes: Vec<String> = flags
+        .nodes
+        .iter()
+        .map(|word| node_name(word).to_owned())
+        .collect();
+    if let Some(selector) = flags.selector.as_deref().filter(|selector| !selector.is_empty()) {
+        let selected = list_nodes(session, &ListParams::default().labels(selector)).await?;
+        if selected.is_empty() {
+            return Err(Error::NotFound("the selector selects no node".to_owned()));
+        }
+        nodes = selected.iter().map(ResourceExt::name_any).collect();
+    }
+    Ok(CheckScope {
+        nodes,
+        namespace: namespace.filter(|name| !name.is_empty()),
+        spec: default_drain(),
+        scenario: UpgradeScenario {
+            spare_nodes: flags.spare_nodes.into(),
+            ignored: flags.ignore.clone(),
+            ..UpgradeScenario::default()
+        },
+        pods: None,
+        is_saved_gradually: false,
+    })
+}
+
+/// The scope of a rollout that drains these nodes with `spec`. An empty list means all nodes.
+fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> CheckScope<'static> {
+    CheckScope {
+        nodes,
+        namespace: None,
+        spec,
+        scenario: UpgradeScenario {
+            is_rollout: true,
+            ..UpgradeScenario::default()
+        },
+        pods: None,
+        is_saved_gradually: false,
+    }
+}
+
+/// Reads the facts that are needed to predict a rollout of all nodes with the default options.
+pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<ClusterFacts, Error> {
+    let mut scope = rollout_scope(Vec::new(), default_drain());
+    Ok(Box::pin(read_facts(
+        session,
+        &mut TolerantReader::new(session),
+        &mut scope,
+        clock,
+    ))
+    .await?
+    .0)
+}
+
+/// Prints the prediction for a rollout's nodes on standard error, and returns the facts that the prediction is based on. If the
+/// facts cannot be read, prints only a warning, so that the rollout can still start.
+pub(super) async fn before_rollout(
+    session: &Session,
+    nodes: &[Node],
+    rollout: &NodeRolloutSpec,
+    clock: &dyn Clock,
+) -> Option<ClusterFacts> {
+    let mut names: Vec<String> = nodes.iter().map(ResourceExt::name_any).collect();
+    names.retain(|name| !rollout.skipped_nodes.contains(name));
+    if names.is_empty() {
+        return None;
+    }
+    let spec = child_spec(&rollout.template, "");
+    let limit = max_unavailable(rollout.max_unavailable.as_ref(), nodes.len()).unwrap_or(1);
+    let mut scope = rollout_scope(names, spec);
+    scope.scenario.nodes_at_once = Some(limit.min(scope.nodes.len())).filter(|nodes| *nodes > 1);
+    scope.scenario.topology_key.clone_from(&rollout.topology_key);
+    match Box::pin(forecast(session, scope, clock)).await {
+        Ok((forecast, facts)) => {
+            note(
+                &forecast
+                    .summary(Detail::Rollout)
+                    .render(Terminal::size().0, Colour::Off),
+            );
+            Some(facts)
+        }
+        Err(error) => {
+            note(&format!(
+                "Warning: the effects of the rollout were not checked: {error}"
+            ));
+            None
+        }
+    }
+}
+
+async fn forecast(
+    session: &Session,
+    mut scope: CheckScope<'_>,
+    clock: &dyn Clock,
+) -> Result<(Forecast, ClusterFacts), Error> {
+    let mut read = TolerantReader::new(session);
+    let (mut facts, installation, bridge) =
+        Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
+    let unbridged_namespaces = bridge
+        .iter()
+        .flat_map(|bridge| bridge.excluded_namespaces.clone())
+        .collect();
+    let bridge_failure = bridge.as_ref().and_then(|bridge| bridge.failure.clone());
+    scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
+    let now = session.cluster_time(clock);
+    let mut upgrade = predict(&facts, &scope.scenario, now);
+    if !scope.scenario.is_rollout {
+        propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
+    }
+    crate::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
+    crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
+    read.unread().add_doubts(upgrade.doubts.iter().copied());
+    let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
+        let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
+        of_effects.chain(&mut workload.opt_in_command)
+    });
+    let of_nodes = upgrade.node_findings.iter_mut().flat_map(|one| &mut one.command);
+    for command in of_workloads.chain(of_nodes) {
+        *command = session.for_same_cluster(command);
+    }
+    let forecast = Forecast {
+        installation,
+        unbridged_namespaces,
+        bridge_failure,
+        upgrade,
+        not_checked: read.into_unread(),
+        absent_kinds: None,
+    };
+    Ok((forecast, facts))
+}
+
+async fn read_facts(
+    session: &Session,
+    read: &mut TolerantReader<'_>,
+    scope: &mut CheckScope<'_>,
+    clock: &dyn Clock,
+) -> Result<(ClusterFacts, InstallationState, Option<BridgeSettings>), Error> {
+    // If the whole cluster is checked, prefer one cluster-wide list to a list for each namespace. That is pointless for a dump,
+    // which has no round trips to save.
+    read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
+    let everything = ListParams::default();
+    let (mut facts, all, discovery) = tokio::try_join!(
+        Box::pin(read_pods(session, read, scope)),
+        Box::pin(session.list_trimmed(None, &everything, Some).map(Ok)),
+        Box::pin(session.discovery().map(Ok)),
+    )?;
+    let mut owned = namespaces_of(&facts);
+    owned.extend(scope.namespace.map(str::to_owned));
+    let namespaces: BTreeSet<&str> = owned.iter().map(String::as_str).collect();
+    let all: Vec<Namespace> = match (all, scope.namespace) {
+        (Err(error), Some(name)) if error.is_forbidden() => {
+            let own = session.get(None, name).await.map(|own| vec![own]);
+            read.or_default(UnreadResource::NAMESPACES, own)?
+        }
+        (all, _) => read.or_default(UnreadResource::NAMESPACES, all)?,
+    };
+    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    if let Some(name) = scope.namespace {
+        require_namespace(&facts, name)?;
+    }
+    let has_custom_resource_pods = facts.has_custom_resource_pods();
+    let (add_workloads, (installation, bridge)) = tokio::try_join!(
+        Box::pin(read_workloads(read, has_custom_resource_pods, &namespaces)),
+        Box::pin(read_installation(
+            session,
+            read,
+            discovery.map(drop),
+            &mut facts,
+            &namespaces,
+            clock
+        )),
+    )?;
+    add_workloads(&mut facts);
+    // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
+    facts.budgets.retain(|one| !is_placeholder(&one.metadata));
+    facts.hooks.retain(|one| !is_placeholder(&one.metadata));
+    facts.unread = read.unread().constraints();
+    facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
+    Ok((facts, installation, bridge))
+}
+
+/// Fails if the namespace is not known to exist, so that a typo is not reported as safe. For a user who may not read Namespaces,
+/// only a pod proves that the namespace exists.
+fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
+    if facts.namespaces.contains_key(name) || facts.pod_summaries().any(|pod| pod.namespace() == name) {
+        return Ok(());
+    }
+    let what = if facts.namespaces.is_empty() {
+        "you can read no pod in"
+    } else {
+        "there is no"
+    };
+    Err(Error::NotFound(format!("{what} namespace {}", printable(name))))
+}
+
+/// Reads Drydock's objects and settings. If Drydock is not installed, assumes the [`CHART_DEFAULTS`]. If its server is
+/// down, assumes the default surge settings, but no working bridge.
+async fn read_installation(
+    session: &Session,
+    read: &TolerantReader<'_>,
+    discovery: Result<(), Error>,
+    facts: &mut ClusterFacts,
+    namespaces: &BTreeSet<&str>,
+    clock: &dyn Clock,
+) -> Result<(InstallationState, Option<BridgeSettings>), Error> {
+    let deadline;
+    (facts.surge, facts.surges_rollouts, deadline) = CHART_DEFAULTS;
+    match discovery {
+        Err(Error::NotInstalled) => {
+            let bridge = BridgeSettings {
+                deadline: Some(deadline),
+                ..BridgeSettings::default()
+            };
+            return Ok((InstallationState::NotInstalled, Some(bridge)));
+        }
+        Err(Error::NotAvailable(_)) => {
+            read.unread().explain(
+                "Drydock",
+                "its server is not available; assuming the chart's defaults",
+            );
+            return Ok((InstallationState::Installed, None));
+        }
+        Err(error) if !error.is_forbidden() => return Err(error),
+        _ => {}
+    }
+    let (requests, (), bridge, published_deadline) = tokio::try_join!(
+        read.within("eviction requests", namespaces),
+        Box::pin(read_drydock(session, read, facts, namespaces, clock)),
+        Box::pin(installation::bridge(session).map(Ok)),
+        Box::pin(installation::bridge_deadline(session).map(Ok)),
+    )?;
+    facts.requests = requests;
+    let (bridge, misplaced) = bridge.without_misplaced_failure(facts);
+    if let Some(failure) = misplaced {
+        let why = format!(
+            "the bridge excludes {}, the namespace of the controller's {NAMESPACE_FLAG}",
+            printable(&failure.namespace)
+        );
+        read.unread()
+            .explain("whether kube-apiserver reaches the eviction bridge", why);
+    }
+    Ok(match bridge {
+        installation::BridgeStatus::On(selector) if facts.controller_down.is_none() => {
+            let names = namespaces.iter().copied();
+            let left_out = names.filter(|name| !selector.matches(|key| facts.namespace_label(name, key)));
+            let bridge = BridgeSettings {
+                excluded_namespaces: left_out.map(str::to_owned).collect(),
+                deadline: published_deadline,
+                failure: None,
+            };
+            (InstallationState::Bridged, Some(bridge))
+        }
+        installation::BridgeStatus::Unreachable(failure, _) => {
+            let bridge = BridgeSettings {
+                failure: Some(failure),
+                ..BridgeSettings::default()
+            };
+            (InstallationState::Installed, Some(bridge))
+        }
+        installation::BridgeStatus::On(_) | installation::BridgeStatus::Off => {
+            (InstallationState::Installed, None)
+        }
+        installation::BridgeStatus::Unknown => (InstallationState::Unknown, None),
+    })
+}
+
+/// Reads the nodes and the pods. Pods outside `scope` are not drained, but are kept as summaries because they affect the
+/// prediction, for example by the node capacity that they use.
+async fn read_pods(
+    session: &Session,
+    read: &TolerantReader<'_>,
+    scope: &mut CheckScope<'_>,
+) -> Result<ClusterFacts, Error> {
+    let list_all_nodes = Box::pin(read.all_as(UnreadResource::Nodes, |node| Some(trim::node(node))));
+    let list = async |namespace| {
+        let mut packer = PodPacker::default();
+        let pack = |json: &str| Ok(Some(packer.pack(&ParsedPod::parse(json)?)));
+        session
+            .list_with::<Pod, _>(namespace, &ListParams::default(), pack)
+            .await
+    };
+    let (all_nodes, mut pods) = match scope.pods.take() {
+        Some(pods) => (list_all_nodes.await?, pods),
+        None if scope.namespace.is_none() => tokio::try_join!(list_all_nodes, Box::pin(list(None)))?,
+        None => {
+            let all_nodes = list_all_nodes.await?;
+            let within = scope.namespace.filter(|_| all_nodes.is_empty());
+            let pods = match list(within).await {
+                Err(Error::Forbidden(_)) if within != scope.namespace => {
+                    read.unread().add(
+                        UnreadResource::Constraint(
+                            UnreadKind::OtherPods,
+                            "the room that other namespaces use",
+                        ),
+                        UnreadReason::Forbidden,
+                    );
+                    list(scope.namespace).await?
+                }
+                pods => pods?,
+            };
+            (all_nodes, pods)
+        }
+    };
+    let mut facts = ClusterFacts {
+        spec: scope.spec.clone(),
+        all_nodes,
+        is_saved_gradually: scope.is_saved_gradually,
+        ..ClusterFacts::default()
+    };
+    let chosen: BTreeSet<&str> = scope.nodes.iter().map(String::as_str).collect();
+    let is_chosen = |node: &str| !node.is_empty() && (chosen.is_empty() || chosen.contains(node));
+    let mut nodes: BTreeSet<String> = facts.all_nodes.iter().map(ResourceExt::name_any).collect();
+    nodes.retain(|node| is_chosen(node));
+    let is_out_of_scope = |pod: &mut PackedPod| {
+        let is_elsewhere = scope
+            .namespace
+            .is_some_and(|name| name != pod.summary.namespace());
+        is_elsewhere || !is_chosen(&pod.summary.node)
+    };
+    facts.all_pods = pods
+        .extract_if(.., is_out_of_scope)
+        .map(|pod| pod.summary)
+        .collect();
+    nodes.extend(pods.iter().map(|pod| pod.summary.node.to_string()));
+    facts.pods = pods;
+    if let Some(name) = chosen.iter().find(|name| !nodes.contains(**name)) {
+        let what = if facts.all_nodes.is_empty() {
+            "you can read no pod on"
+        } else {
+            "there is no"
+        };
+        return Err(Error::NotFound(format!("{what} node {}", printable(name))));
+    }
+    facts.nodes = Vec::from_iter(nodes);
+    Ok(facts)
+}
+
+#[cfg(test)]
+mod tests;

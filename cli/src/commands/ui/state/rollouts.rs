@@ -1,0 +1,74 @@
+//! The web page's view of NodeRollouts, and of each node's phase in them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_drain::rollout::{OwnNodes, PostponedNodes, RolloutPool, is_complete};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use serde::Serialize;
+
+use crate::commands::rollout::advice::{RolloutExplanation, SkippableNodes};
+use crate::commands::rollout::progress::{RolloutProgress, RolloutState};
+use crate::same_cluster::SameCluster;
+
+/// A node's phase in one rollout.
+#[derive(Serialize)]
+pub(super) struct Membership<'a> {
+    rollout: &'a str,
+    phase: Phase,
+}
+
+/// Each rollout with its progress and advice. Sorted by state, the most urgent first, and then from newest to oldest.
+pub(super) fn explained<'a>(
+    rollouts: impl Iterator<Item = &'a NodeRollout>,
+    nodes: &[&Node],
+    same_cluster: &SameCluster,
+    now: Timestamp,
+) -> Vec<RolloutExplanation> {
+    let explain = |rollout: &NodeRollout| {
+        let progress = RolloutProgress::of(rollout);
+        let mut skippable = SkippableNodes::default();
+        if progress.state == RolloutState::Waiting && !nodes.is_empty() {
+            skippable = SkippableNodes::of(rollout, nodes, &OwnNodes::default(), &PostponedNodes::default());
+            // Do not offer to skip the next node: the order of nodes depends on where Drydock's server runs, which the page does
+            // not know.
+            skippable.next = None;
+        }
+        RolloutExplanation::new(rollout, progress, &skippable, same_cluster, now)
+    };
+    let mut all: Vec<RolloutExplanation> = rollouts.map(explain).collect();
+    all.sort_by_key(|one| (one.progress.state, Reverse(one.progress.since)));
+    all
+}
+
+/// Each node's memberships in unfinished rollouts, sorted by phase: active, failed, pending, and the rest.
+pub(super) fn memberships<'a>(
+    rollouts: impl Iterator<Item = &'a NodeRollout>,
+    nodes: &[&'a Node],
+) -> BTreeMap<&'a str, Vec<Membership<'a>>> {
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    for rollout in rollouts.filter(|one| !is_complete(one)) {
+        let name = rollout.metadata.name.as_deref().unwrap_or_default();
+        for member in RolloutPool::of(rollout, nodes)
+            .members
+            .into_iter()
+            .filter(|member| member.node.is_some())
+        {
+            by_node.entry(member.name).or_default().push(Membership {
+                rollout: name,
+                phase: member.phase,
+            });
+        }
+    }
+    for all in by_node.values_mut() {
+        all.sort_by_key(|one| match one.phase {
+            Phase::Draining | Phase::Acting | Phase::Verifying => 0,
+            Phase::Failed => 1,
+            Phase::Pending => 2,
+            _ => 3,
+        });
+    }
+    by_node
+}
