@@ -58,6 +58,15 @@ impl Agent {
     }
 }
 
+/// The namespace and name of the pod that has announced itself as the node's agent.
+pub(crate) fn announced_pod(node: &Node) -> Option<(&str, &str)> {
+    node.metadata
+        .annotations
+        .as_ref()?
+        .get(POD_ANNOTATION)?
+        .split_once('/')
+}
+
 /// Whether the agent will never become the active interceptor of this EvictionRequest: the request began without the agent's
 /// interceptor, or has already moved on to the eviction.
 #[must_use]

@@ -1,6 +1,7 @@
 //! Predicts the interceptors that a pod's EvictionRequest (its *request*) will have. [`drydock_machinery::interceptors`] merges
 //! their sources: the pod itself, EvictionInterceptor rules, EvictionHooks and the built-in interceptors.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
 pub use drydock_machinery::interceptors::{Interceptor, RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -109,13 +111,80 @@ pub struct DeclaredInterceptors {
     pub lifts_protection: bool,
 }
 
-/// The interceptors that the pod's request will have, in order. `built_in` lists the built-in interceptors that apply although
+/// An EvictionInterceptor, compiled once for all pods.
+#[derive(Debug)]
+struct CompiledRule<'a> {
+    object: &'a EvictionInterceptor,
+    selectors: Result<Rule, InvalidRule>,
+    /// CEL `matchConditions` take milliseconds to compile, so that waits until the selectors match a pod.
+    whole: OnceCell<Result<Rule, InvalidRule>>,
+}
+
+impl CompiledRule<'_> {
+    fn matches(
+        &self,
+        pod: &Value,
+        labels: &BTreeMap<String, String>,
+        namespace: Option<&Namespace>,
+    ) -> Result<bool, InvalidRule> {
+        if !self
+            .selectors
+            .as_ref()
+            .map_err(Clone::clone)?
+            .selects(namespace, labels)
+        {
+            return Ok(false);
+        }
+        let whole = self.whole.get_or_init(|| Rule::compile(self.object));
+        whole
+            .as_ref()
+            .map_err(Clone::clone)?
+            .conditions_hold(pod, namespace)
+    }
+}
+
+/// The EvictionInterceptors of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Rules<'a> {
+    all: Vec<CompiledRule<'a>>,
+    by_interceptor: HashMap<&'a str, Vec<&'a EvictionInterceptor>>,
+}
+
+impl<'a> Rules<'a> {
+    pub(crate) fn new(objects: &'a [EvictionInterceptor]) -> Self {
+        let mut rules = Self::default();
+        for object in objects {
+            let named = rules.by_interceptor.entry(&object.spec.interceptor_name);
+            named.or_default().push(object);
+            rules.all.push(CompiledRule {
+                object,
+                selectors: Rule::selectors(object),
+                whole: OnceCell::new(),
+            });
+        }
+        rules
+    }
+
+    /// For each rule, a selector of the pods that it can concern. A rule with an invalid selector concerns all.
+    pub(crate) fn pod_selectors(&self) -> impl Iterator<Item = &'a LabelSelector> {
+        static EVERYTHING: LabelSelector = LabelSelector {
+            match_expressions: None,
+            match_labels: None,
+        };
+        self.all.iter().map(|rule| {
+            let own = rule.object.spec.pod_selector.as_ref();
+            own.filter(|_| rule.selectors.is_ok()).unwrap_or(&EVERYTHING)
+        })
+    }
+}
+
+/// The interceptors that the pod's request will have, in order. `candidates` are the positions of the `rules` that can concern the
+/// pod, and `hooks` include those of its namespace that select it. `built_in` lists the built-in interceptors that apply although
 /// the pod does not name them.
-#[must_use]
-pub fn of_pod(
+pub(crate) fn of_pod(
     pod: &Value,
-    rules: &[EvictionInterceptor],
-    hooks: &[EvictionHook],
+    (rules, candidates): (&Rules<'_>, &[usize]),
+    hooks: &[&EvictionHook],
     namespace: Option<&Namespace>,
     built_in: &[RuleSource<'_>],
     allowed: &AllowedNames,
@@ -124,15 +193,8 @@ pub fn of_pod(
     let labels = labels
         .and_then(|labels| BTreeMap::deserialize(labels).ok())
         .unwrap_or_default();
-    // A rule's CEL `matchConditions` take milliseconds to compile, so compile them only if the rule's selectors match the pod.
-    let matches = |rule: &EvictionInterceptor| -> Result<bool, InvalidRule> {
-        Ok(Rule::selectors(rule)?.selects(namespace, &labels)
-            && Rule::compile(rule)?.conditions_hold(pod, namespace)?)
-    };
-    let its_namespace = pod.pointer("/metadata/namespace").and_then(Value::as_str);
     let selections: Vec<(Selection, bool)> = hooks
         .iter()
-        .filter(|hook| hook.metadata.namespace.as_deref() == its_namespace)
         .filter_map(|hook| {
             Some((
                 Selection::of_pod(hook, &labels)?,
@@ -143,14 +205,15 @@ pub fn of_pod(
     let acting = selections.iter().filter(|(_, acts)| *acts);
     let acting: Vec<_> = acting.map(|(selection, _)| selection.source().name).collect();
     let mut declarations = Declarations::of_pod(pod);
-    declarations.keep_responders(|name| rules.iter().any(|rule| rule.spec.interceptor_name == name));
+    declarations.keep_responders(|name| rules.by_interceptor.contains_key(name));
     declarations
         .rules
         .extend(selections.iter().map(|(selection, _)| selection.source()));
     declarations.built_in = built_in.to_vec();
     let mut unknown_rule = None;
-    for rule in rules {
-        match matches(rule) {
+    for compiled in candidates.iter().filter_map(|rule| rules.all.get(*rule)) {
+        let rule = compiled.object;
+        match compiled.matches(pod, &labels, namespace) {
             Ok(true) => declarations.rules.push(rule.into()),
             Ok(false) => {}
             Err(error) => {
@@ -166,10 +229,13 @@ pub fn of_pod(
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
     let resolved = resolve_with_hooks(&declarations, &acting, &allowed);
     let lifts = |one: &Interceptor| {
-        let hooks = hooks
-            .iter()
-            .filter(|hook| hook.metadata.namespace.as_deref() == its_namespace);
-        lifts_protection(&one.name, declarations.names(&one.name), rules.iter(), hooks)
+        let named = rules.by_interceptor.get(one.name.as_str()).into_iter().flatten();
+        lifts_protection(
+            &one.name,
+            declarations.names(&one.name),
+            named.copied(),
+            hooks.iter().copied(),
+        )
     };
     DeclaredInterceptors {
         lifts_protection: resolved.excess.is_none() && resolved.interceptors.iter().any(lifts),

@@ -10,7 +10,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::plan::{DrainRules, PodTreatment};
 use crate::pods::PodProfile;
-use crate::preflight::{ClusterFacts, ParsedPod, by_namespace};
+use crate::preflight::{ClusterFacts, InterceptorIndex, ParsedPod, SelectorIndex};
 use crate::surge::{
     self, DEPLOYMENT_INTERCEPTOR, PodFacts, STATEFUL_SET_INTERCEPTOR, StartupTimes, SurgeTimeout,
 };
@@ -49,7 +49,10 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     }
     let rules = DrainRules::of(&facts.spec);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let budgets = by_namespace(&facts.budgets, |budget| &budget.metadata);
+    let (budgets, index) = (
+        SelectorIndex::of_budgets(&facts.budgets),
+        InterceptorIndex::new(facts),
+    );
     let with_workers = facts.workloads_with_workers();
     for packed in &facts.pods {
         let found = &packed.unpack();
@@ -62,8 +65,9 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
         let subject = format!("{name} in {}", pod_fields::namespace(pod));
         let has_workers = with_workers.contains(&(pod_fields::namespace(pod), name));
         let group = groups.entry((subject, &*packed.summary.node)).or_default();
-        let budgets = budgets.get(pod_fields::namespace(pod)).map(Vec::as_slice);
-        group.push(wait(facts, found, budgets.unwrap_or_default(), has_workers));
+        let candidates = budgets.candidates(&pod.metadata).into_iter();
+        let budgets: Vec<_> = candidates.filter_map(|one| facts.budgets.get(one)).collect();
+        group.push(wait(facts, &index, found, &budgets, has_workers));
     }
     let mut long: Vec<_> = groups
         .iter()
@@ -87,11 +91,12 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
 
 fn wait<'a>(
     facts: &'a ClusterFacts,
+    index: &InterceptorIndex<'a>,
     found: &ParsedPod,
     budgets: &[&PodDisruptionBudget],
     has_workers: bool,
 ) -> PodWaits<'a> {
-    let (pod, interceptors) = (&found.pod, facts.interceptors(found).interceptors);
+    let (pod, interceptors) = (&found.pod, index.of(found).interceptors);
     let has = |name: &str| interceptors.iter().any(|one| one.name == name);
     let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
     let workload = workload.filter(|workload| match &workload.deployment {
@@ -112,7 +117,7 @@ fn wait<'a>(
     let set = workload.and_then(|workload| workload.stateful_set.as_ref());
     let acting = interceptors
         .iter()
-        .filter_map(|one| hooks::find(&facts.hooks, pod_fields::namespace(pod), &one.name))
+        .filter_map(|one| hooks::find(index.hooks(pod), pod_fields::namespace(pod), &one.name))
         .filter(|hook| hook.spec.action_name().is_some());
     PodWaits {
         surge: workload.map(|workload| {

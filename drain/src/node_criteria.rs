@@ -14,6 +14,8 @@ pub struct NodeCriteria<'a> {
     pub names: BTreeSet<&'a str>,
     /// The largest `minDomains` among the topology spread constraints.
     pub min_domains: usize,
+    /// The keys that a rule compares with `Gt` or `Lt`, and so tells values apart without naming them.
+    compared: BTreeSet<&'a str>,
 }
 
 impl<'a> NodeCriteria<'a> {
@@ -37,10 +39,16 @@ impl<'a> NodeCriteria<'a> {
         criteria
     }
 
-    /// The label keys that the rules read. Callers group the nodes by these labels, so pods with the same keys can share one
-    /// grouping.
-    pub(crate) fn keys(&self) -> Vec<String> {
-        self.labels.keys().map(|key| (*key).to_owned()).collect()
+    /// The label keys that the rules read, each with whether it [is compared](Self::compares). Callers group the nodes by these
+    /// labels, so pods with the same keys can share one grouping.
+    pub(crate) fn keys(&self) -> Vec<(String, bool)> {
+        let keys = self.labels.keys();
+        keys.map(|key| ((*key).to_owned(), self.compares(key))).collect()
+    }
+
+    /// Whether a rule compares this label with `Gt` or `Lt`.
+    pub(crate) fn compares(&self, key: &str) -> bool {
+        self.compared.contains(key)
     }
 
     pub(crate) fn add_selector(&mut self, selector: &'a NodeSelector) {
@@ -48,6 +56,9 @@ impl<'a> NodeCriteria<'a> {
             for label in term.match_expressions.iter().flatten() {
                 let values = label.values.iter().flatten().map(String::as_str);
                 self.labels.entry(&label.key).or_default().extend(values);
+                if ["Gt", "Lt"].contains(&label.operator.as_str()) {
+                    self.compared.insert(&label.key);
+                }
             }
             // The only field that can be selected is the node's name. See `nodeFieldSelectorValidators` in
             // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/apis/core/validation/validation.go>.

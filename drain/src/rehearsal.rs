@@ -205,7 +205,14 @@ impl SurgeRules {
             priority: 10_000,
             is_controller: true,
         }];
-        let declared = interceptors::of_pod(&pod, &[], &[], None, &built_in, &AllowedNames::default());
+        let declared = interceptors::of_pod(
+            &pod,
+            (&interceptors::Rules::default(), &[]),
+            &[],
+            None,
+            &built_in,
+            &AllowedNames::default(),
+        );
         let has_other_controller = declared
             .interceptors
             .iter()

@@ -75,19 +75,16 @@ pub fn counted_for<'s, 'p>(
     selecting: impl Fn(LabeledPod<'p>) -> Vec<&'s CountedService>,
 ) -> Vec<&'s CountedService> {
     let mut services = selecting(pod);
-    for (key, value) in pod.labels.iter().filter(|(_, value)| has_words(pod.name, value)) {
+    for (key, value) in naming_labels(pod) {
         let uses_label = |service: &CountedService| service.selector.contains_key(key);
         if !services.iter().any(|service| uses_label(service)) {
             continue;
         }
         let mut counterparts = None;
         for sibling in siblings.clone() {
-            let own = sibling.labels.get(key);
-            let count = if own.is_some_and(|own| own != value && has_words(sibling.name, own)) {
-                selecting(sibling)
-                    .into_iter()
-                    .filter(|one| uses_label(one))
-                    .count()
+            let has_other_value = sibling.labels.get(key) != Some(value);
+            let count = if has_other_value {
+                own_services(sibling, key, &selecting)
             } else {
                 0
             };
@@ -104,6 +101,28 @@ pub fn counted_for<'s, 'p>(
         services.retain(|service| !own.contains(service));
     }
     services
+}
+
+/// The labels that say which pod this is. Only for those does [`counted_for`] look at the siblings.
+pub(crate) fn naming_labels(pod: LabeledPod<'_>) -> impl Iterator<Item = (&String, &String)> {
+    pod.labels
+        .iter()
+        .filter(move |(_, value)| has_words(pod.name, value))
+}
+
+/// How many Services select the pod by this label; 0 unless the label says which pod this is.
+pub(crate) fn own_services<'s, 'p>(
+    pod: LabeledPod<'p>,
+    key: &str,
+    selecting: impl Fn(LabeledPod<'p>) -> Vec<&'s CountedService>,
+) -> usize {
+    if !pod.labels.get(key).is_some_and(|own| has_words(pod.name, own)) {
+        return 0;
+    }
+    selecting(pod)
+        .iter()
+        .filter(|one| one.selector.contains_key(key))
+        .count()
 }
 
 /// Whether `words` is the name, or a part of it between hyphens. A label with such a value, like `db-0` or `0` for the pod `db-0`,

@@ -39,10 +39,10 @@ pub fn profile<'a>(
 }
 
 /// Like `profile`, for a pod whose fields were trimmed. `object` returns the full pod.
-pub(crate) fn profile_with<'a>(
+pub(crate) fn profile_with<'a, 'h>(
     pod: &'a Pod,
     object: impl Fn() -> Value,
-    hooks: &[EvictionHook],
+    hooks: impl IntoIterator<Item = &'h EvictionHook>,
     expression_budget: &ExpressionBudget,
 ) -> PodProfile<'a> {
     let mut profile = PodProfile::of(pod);
@@ -53,7 +53,7 @@ pub(crate) fn profile_with<'a>(
             && (hook.spec.when.is_empty()
                 || expression_budget.spend(hook, |conditions| applies(conditions, &object())) == Some(true))
     };
-    if profile.busy.is_some() && hooks.iter().any(decides) {
+    if profile.busy.is_some() && hooks.into_iter().any(decides) {
         profile.busy = None;
     }
     profile

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::interceptors::Interceptor;
-use drydock_drain::preflight::{ClusterFacts, InterceptorActivity, ParsedPod, interceptor_activity};
+use drydock_drain::preflight::{
+    ClusterFacts, InterceptorActivity, InterceptorIndex, ParsedPod, interceptor_activity,
+};
 use drydock_drain::times::ago;
 use drydock_drain::{hooks, pod_fields};
 use drydock_machinery::clock::Clock;
@@ -108,7 +110,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         request.metadata.namespace.as_deref() == Some(namespace)
             && request.metadata.name.as_deref() == Some(pod_fields::uid(pod))
     });
-    let found = facts.interceptors(&whole);
+    let found = InterceptorIndex::new(&facts).of(&whole);
     let mut notes: Vec<String> = found
         .warnings
         .iter()

@@ -177,15 +177,15 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
         let (status, selector) = (budget.status.as_ref()?, budgets::selector_of(&budget)?);
         let allows_no_disruption = status.expected_pods.max(status.current_healthy) > Some(0)
             && status.disruptions_allowed <= Some(0);
-        let labels = budget.spec?.selector?.match_labels;
+        let written = budget.spec?.selector;
         (allows_no_disruption && namespace.is_none_or(|own| own == within))
-            .then_some((within, name, selector, labels))
+            .then_some((within, name, selector, written))
     });
     let closed: Vec<_> = closed.collect();
     let required = closed
         .iter()
-        .map(|(within, .., labels)| (within.as_str(), labels.as_ref()));
-    let index = SelectorIndex::new(&required.collect::<Vec<_>>());
+        .map(|(within, .., written)| (within.as_str(), written.as_ref()));
+    let index = SelectorIndex::of_selectors(required);
     let mut missed: BTreeMap<_, _> = closed.iter().enumerate().collect();
     for pod in pods.iter().map(|pod| &pod.summary) {
         for position in index.candidates(&pod.metadata) {

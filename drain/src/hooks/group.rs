@@ -90,6 +90,8 @@ pub struct HookGroupMember<'a> {
     pub is_task: bool,
     /// See [`is_ungrouped_replica`].
     pub is_ungrouped_replica: bool,
+    /// How many further pods this member stands for. They are ready, have no slot, and differ only in name, UID and age.
+    pub peers: usize,
 }
 
 impl HookGroupMember<'_> {
@@ -237,6 +239,10 @@ impl<'a> OwnerPods<'a> {
         usize::try_from(most.unwrap_or_default()).unwrap_or_default()
     }
 
+    fn live_pods(&self) -> usize {
+        self.live.iter().map(|one| 1 + one.peers).sum()
+    }
+
     fn is_ungrouped(&self) -> bool {
         self.live
             .iter()
@@ -265,11 +271,11 @@ impl<'a> OwnerPods<'a> {
         unready.sort_by_key(|one| one.created);
         // Do not count the extra pods of surges while they are unready: they are in addition to the owner's replicas.
         let surged = self.live.iter().filter(|one| one.is_surged).count();
-        let spare = surged.min(self.live.len().saturating_sub(wanted));
+        let spare = surged.min(self.live_pods().saturating_sub(wanted));
         unready.truncate(unready.len().saturating_sub(spare));
         Shortfall {
             unready,
-            missing: wanted.saturating_sub(self.live.len()),
+            missing: wanted.saturating_sub(self.live_pods()),
             unnamed: Vec::new(),
             uncreated: 0,
         }
@@ -349,7 +355,7 @@ impl HookGroup {
                 && member.health == MemberHealth::Ready
                 && !group.counted.contains(member.uid)
             {
-                *group.sizes.entry(group.zone(member.zone)).or_default() += 1;
+                *group.sizes.entry(group.zone(member.zone)).or_default() += 1 + member.peers;
             }
         }
         group
@@ -372,7 +378,7 @@ impl HookGroup {
         let pods = if is_ungrouped {
             wanted
         } else {
-            wanted.max(siblings.live.len())
+            wanted.max(siblings.live_pods())
         };
         self.owner_pods.insert(owner.to_owned(), pods);
         if is_ungrouped {
@@ -382,8 +388,8 @@ impl HookGroup {
                 .live
                 .iter()
                 .filter(|one| one.health == MemberHealth::Ready);
-            shortfall.missing = wanted.saturating_sub(ready.count());
-            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(siblings.live.len());
+            shortfall.missing = wanted.saturating_sub(ready.map(|one| 1 + one.peers).sum());
+            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(siblings.live_pods());
             shortfall.unnamed.extend(
                 siblings
                     .live

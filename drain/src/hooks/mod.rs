@@ -42,13 +42,13 @@ pub fn namespace(hook: &EvictionHook) -> &str {
 /// The hook behind this interceptor name, for a pod in `in_namespace`.
 #[must_use]
 pub fn find<'a>(
-    hooks: &'a [EvictionHook],
+    hooks: impl IntoIterator<Item = &'a EvictionHook>,
     in_namespace: &str,
     interceptor: &str,
 ) -> Option<&'a EvictionHook> {
     let wanted = hook_name(interceptor)?;
     hooks
-        .iter()
+        .into_iter()
         .find(|hook| name(hook) == wanted && namespace(hook) == in_namespace)
 }
 

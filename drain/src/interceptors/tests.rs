@@ -6,7 +6,15 @@ use serde_json::json;
 use super::*;
 
 fn declared(pod: &Value, rules: &[EvictionInterceptor], built_in: &[RuleSource<'_>]) -> DeclaredInterceptors {
-    of_pod(pod, rules, &[], None, built_in, &AllowedNames::default())
+    let all: Vec<_> = (0..rules.len()).collect();
+    of_pod(
+        pod,
+        (&Rules::new(rules), &all),
+        &[],
+        None,
+        built_in,
+        &AllowedNames::default(),
+    )
 }
 
 /// `NAME=PRIORITY` for each interceptor, except the final one that evicts the pod, which has no priority.

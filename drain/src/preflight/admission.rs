@@ -4,14 +4,14 @@
 //! <https://github.com/kubernetes/kubernetes/blob/v1.37.2/plugin/pkg/admission/limitranger/admission.go>.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, LimitRange, LimitRangeItem, Namespace, Pod, PodAffinityTerm, ResourceQuota,
 };
 
 use super::facts::ClusterFacts;
-use super::index::{ByNamespace, by_namespace};
+use super::index::{ByNamespace, by_namespace, namespace};
 use super::pod_security::{self, Admission};
 use super::resources::{Amounts, ONE, amounts, limits, merge, requests, total};
 use super::scope::SimulatedDrain;
@@ -44,17 +44,28 @@ impl QuotaUsage {
     }
 }
 
+/// Quotas, each with its position among all.
+type NumberedQuotas<'a> = Vec<(usize, &'a ResourceQuota)>;
+
 /// What the namespaces demand of new pods.
 pub(super) struct NamespaceLimits<'a> {
-    quotas: ByNamespace<'a, ResourceQuota>,
+    /// By namespace, and by the `PriorityClass` to which the scope is limited, if any.
+    quotas: BTreeMap<(&'a str, Option<&'a str>), NumberedQuotas<'a>>,
     ranges: ByNamespace<'a, LimitRange>,
     namespaces: &'a BTreeMap<String, Namespace>,
 }
 
 impl<'a> NamespaceLimits<'a> {
     pub(super) fn new(facts: &'a ClusterFacts) -> Self {
+        let mut quotas = BTreeMap::<_, Vec<_>>::new();
+        for (position, quota) in deciding_quotas(&facts.quotas).enumerate() {
+            for class in priority_classes(quota) {
+                let same = quotas.entry((namespace(&quota.metadata), class)).or_default();
+                same.push((position, quota));
+            }
+        }
         Self {
-            quotas: by_namespace(&facts.quotas, |one| &one.metadata),
+            quotas,
             ranges: by_namespace(&facts.limit_ranges, |one| &one.metadata),
             namespaces: &facts.namespaces,
         }
@@ -95,9 +106,15 @@ impl<'a> NamespaceLimits<'a> {
     }
 
     /// The quotas whose scopes include the pod.
-    fn quotas_of<'s>(&'s self, pod: &'s Pod) -> impl Iterator<Item = &'a ResourceQuota> + 's {
-        let quotas = self.quotas.get(pod_fields::namespace(pod)).into_iter().flatten();
-        quotas.copied().filter(|quota| is_in_scope(quota, pod))
+    fn quotas_of<'s>(&'s self, pod: &'s Pod) -> impl Iterator<Item = &'s ResourceQuota> {
+        let class = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.priority_class_name.as_deref());
+        let lists = [None].into_iter().chain(class.map(Some));
+        let lists = lists.filter_map(|class| self.quotas.get(&(pod_fields::namespace(pod), class)));
+        let quotas: BTreeMap<_, _> = lists.flatten().copied().collect();
+        quotas.into_values().filter(|quota| is_in_scope(quota, pod))
     }
 
     /// Why a pod like this one is rejected however many others run, as a clause.
@@ -189,6 +206,57 @@ impl<'a> QuotaAdmission<'a> {
             let used = used.saturating_sub(usage.get(name));
             needed > 0 && used.saturating_add(needed) > *hard
         })
+    }
+}
+
+/// The quotas that can be the first to reject a pod. One cannot if, for each of its resources, an earlier quota with the same
+/// namespace and scopes has at most as much left.
+fn deciding_quotas(quotas: &[ResourceQuota]) -> impl Iterator<Item = &ResourceQuota> {
+    let mut least = BTreeMap::<_, Amounts>::new();
+    quotas.iter().filter(move |quota| {
+        let Some(status) = &quota.status else {
+            return false;
+        };
+        // Scopes are neither ordered nor hashable, but their text is.
+        let scopes = format!(
+            "{:?}",
+            quota
+                .spec
+                .as_ref()
+                .map(|spec| (&spec.scopes, &spec.scope_selector))
+        );
+        let least = least
+            .entry((quota.metadata.namespace.clone(), scopes))
+            .or_default();
+        let (hard, used, mut decides) = (
+            amounts(status.hard.as_ref()),
+            amounts(status.used.as_ref()),
+            false,
+        );
+        for name in status.hard.iter().flat_map(BTreeMap::keys) {
+            let used = used.get(name).copied().unwrap_or_default();
+            let left = hard.get(name).map_or(i128::MAX, |hard| hard.saturating_sub(used));
+            if least.get(name).is_none_or(|least| left < *least) {
+                least.insert(name.clone(), left);
+                decides = true;
+            }
+        }
+        decides
+    })
+}
+
+/// The classes of which a pod needs one to be in the quota's scope, or only `None` if it needs none.
+fn priority_classes(quota: &ResourceQuota) -> BTreeSet<Option<&str>> {
+    let selectors = quota.spec.iter().flat_map(|spec| &spec.scope_selector);
+    let mut expressions = selectors.flat_map(|all| all.match_expressions.iter().flatten());
+    match expressions.find(|one| one.scope_name == "PriorityClass" && one.operator == "In") {
+        Some(one) => one
+            .values
+            .iter()
+            .flatten()
+            .map(|name| Some(name.as_str()))
+            .collect(),
+        None => [None].into(),
     }
 }
 

@@ -37,7 +37,7 @@ pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
         let simulation = Simulation::new(&cluster, &drain);
         simulation
             .surge_context(found)
-            .would_surge(found, &facts.interceptors(found))
+            .would_surge(found, &cluster.interceptors.of(found))
     };
     let mut by_budget: HashMap<_, Vec<_>> = HashMap::new();
     for pod in &facts.pods {

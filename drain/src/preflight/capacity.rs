@@ -82,6 +82,8 @@ pub(super) struct ClusterCapacity<'a> {
     pub(super) schedulable: BTreeMap<&'a str, SchedulableNode<'a>>,
     pub(super) equivalence: NodeEquivalence<'a>,
     pub(super) pods: RunningPods<'a>,
+    /// The pods that are being deleted, and have not ended.
+    pub(super) terminating: PodLabelIndex<'a>,
     pub(super) repelling: RepellingPods<'a>,
     /// By priority and resource, the free amount on each schedulable node, in ascending order.
     free: LruMemo<(i32, String), Vec<i128>>,
@@ -96,21 +98,25 @@ impl<'a> ClusterCapacity<'a> {
         let mut schedulable: BTreeMap<_, _> = schedulable
             .map(|node| (name(node), SchedulableNode::new(node)))
             .collect();
-        let mut labelled = PodLabelIndex::default();
-        for pod in pods.iter().copied() {
-            if !pod.is_terminal && pod.metadata.deletion_timestamp.is_none() {
-                labelled.add(pod);
-                if let Some(node) = schedulable.get_mut(&*pod.node) {
-                    node.add(pod.priority, Amounts::clone(&pod.requests));
-                }
+        let unfinished = pods.iter().copied().filter(|pod| !pod.is_terminal);
+        let (running, terminating): (Vec<_>, _) =
+            unfinished.partition(|pod| pod.metadata.deletion_timestamp.is_none());
+        for pod in &running {
+            if let Some(node) = schedulable.get_mut(&*pod.node) {
+                node.add(pod.priority, Amounts::clone(&pod.requests));
             }
         }
+        let (running, equivalence) = (
+            PodLabelIndex::new(running),
+            NodeEquivalence::new(nodes.values().copied().collect()),
+        );
         Self {
-            equivalence: NodeEquivalence::new(nodes.values().copied().collect()),
             nodes,
             schedulable,
-            repelling: RepellingPods::new(&labelled.all),
-            pods: RunningPods::new(labelled),
+            repelling: RepellingPods::new(&running.all),
+            pods: RunningPods::new(running, &equivalence, &facts.namespaces),
+            terminating: PodLabelIndex::new(terminating),
+            equivalence,
             free: LruMemo::new(),
             namespaces: &facts.namespaces,
             volumes: facts.bound_volumes(),

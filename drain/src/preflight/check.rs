@@ -71,7 +71,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
     let ours = rules_with_drydock(facts, scenario);
-    let plain = rules_without_drydock();
+    let (plain, node_states) = (rules_without_drydock(), nodes::NodeStates::new(facts));
     let (by_node, mut lost) = (by_node(facts), LostPods::default());
     let (mut effects, mut report) = (
         EffectCollector::new(&cluster, scenario),
@@ -83,7 +83,8 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         let node = cluster.capacity.nodes.get(name).copied();
         // Apply the behavior of other upgrade programs only if the upgrade is not a NodeRollout, which Drydock drains itself.
         let upgrader_node = node.filter(|_| !scenario.is_rollout);
-        for finding in nodes::state(facts, name, node)
+        for finding in node_states
+            .findings(name, node)
             .into_iter()
             .chain(upgrader_node.and_then(upgrader::node_never_disrupted))
         {

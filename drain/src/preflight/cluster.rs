@@ -1,6 +1,7 @@
 //! The cluster before any drain, indexed once for all the drains that are simulated over it.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
@@ -12,6 +13,7 @@ use super::disruptions::PdbIndex;
 use super::facts::ClusterFacts;
 use super::hooks::HookIndex;
 use super::index::{SelectorIndex, namespace};
+use super::interception::InterceptorIndex;
 use super::pod_summary::can_finish;
 use super::requests::RequestIndex;
 use super::serving::{ReadyCounts, served_by};
@@ -27,6 +29,7 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) applications: Applications<'a>,
     pub(super) webhooks: Webhooks<'a>,
     pub(super) hooks: HookIndex<'a>,
+    pub(super) interceptors: InterceptorIndex<'a>,
     pub(super) requests: RequestIndex<'a>,
     pub(super) ready: ReadyCounts<'a>,
     /// Namespace and name of the PVCs that only one node can mount at a time.
@@ -40,6 +43,9 @@ pub(super) struct IndexedCluster<'a> {
     services: SelectorIndex<'a>,
     /// For each Service whose outage counts, by its position, how many ready endpoints it has.
     endpoints: Vec<Option<(CountedService, usize)>>,
+    /// By a workload's namespace and name and a label's key, the positions of the two replicas with the fewest
+    /// [Services of their own](crate::services::own_services).
+    pub(super) deciding_siblings: RefCell<BTreeMap<[String; 3], Vec<usize>>>,
     pub(super) now: Timestamp,
 }
 
@@ -56,13 +62,10 @@ impl<'a> IndexedCluster<'a> {
                 .collect()
         };
         let budgets = PdbIndex::new(facts, &pods, now);
-        let services = facts.services.iter().map(|one| {
-            (
-                namespace(&one.metadata),
-                one.spec.as_ref().and_then(|spec| spec.selector.as_ref()),
-            )
-        });
-        let services = SelectorIndex::new(&services.collect::<Vec<_>>());
+        let (services, capacity) = (
+            SelectorIndex::of_services(&facts.services),
+            ClusterCapacity::new(facts, &pods),
+        );
         let mut endpoints: Vec<_> = facts
             .services
             .iter()
@@ -80,12 +83,14 @@ impl<'a> IndexedCluster<'a> {
         }
         Self {
             facts,
-            capacity: ClusterCapacity::new(facts, &pods),
             limits: NamespaceLimits::new(facts),
             applications: Applications::new(facts, &budgets, &pods),
             budgets,
             webhooks: Webhooks::new(facts, &pods),
-            hooks: HookIndex::new(facts, &pods),
+            hooks: HookIndex::new(facts, &pods, &capacity, now),
+            capacity,
+            interceptors: InterceptorIndex::new(facts),
+            deciding_siblings: RefCell::default(),
             requests: RequestIndex::new(facts, now),
             ready,
             exclusive_claims: claims(surge::is_exclusive),
@@ -96,6 +101,18 @@ impl<'a> IndexedCluster<'a> {
             endpoints,
             now,
         }
+    }
+
+    /// A cluster over which only drains of all [`ClusterFacts::nodes`] together are simulated.
+    pub(super) fn for_one_drain(facts: &'a ClusterFacts, now: Timestamp) -> Self {
+        let mut cluster = Self::new(facts, now);
+        let equivalence = &mut cluster.capacity.equivalence;
+        equivalence.always_drained = facts
+            .nodes
+            .iter()
+            .filter_map(|node| equivalence.position(node))
+            .collect();
+        cluster
     }
 
     /// The first Service that selects the pod.

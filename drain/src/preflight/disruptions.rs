@@ -202,10 +202,7 @@ impl<'a> PdbIndex<'a> {
         for budget in &facts.budgets {
             if let Some(selector) = budgets::selector_of(budget) {
                 let written = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-                required.push((
-                    namespace(&budget.metadata),
-                    written.and_then(|one| one.match_labels.as_ref()),
-                ));
+                required.push((namespace(&budget.metadata), written));
                 pdb_states.push(PdbState {
                     budget,
                     selector,
@@ -213,7 +210,7 @@ impl<'a> PdbIndex<'a> {
                 });
             }
         }
-        let index = SelectorIndex::new(&required);
+        let index = SelectorIndex::of_selectors(required);
         for pod in all_pods {
             // Count a StatefulSet's terminating pod as starting, since its replacement is created only once the pod is gone. Skip
             // other terminating pods: their replacements are assumed to exist already, as with a ReplicaSet, and are counted
@@ -289,11 +286,12 @@ impl<'a> SimulatedDisruptions<'a> {
     /// eviction, and a note if the drain leaves a DaemonSet pod on the node instead.
     pub(super) fn check(&self, pod: &Pod, is_surged: bool) -> Option<PdbRejection> {
         let (health, namespace) = (EvictionHealth::of(pod), pod_fields::namespace(pod));
-        let selecting = self.of(pod);
+        let mut selecting = self.budgets.selecting(&pod.metadata);
         if selecting.len() > 1 {
-            return budgets::rejection(health, &selecting).map(|_| overlap(&selecting, namespace));
+            let all: Vec<_> = selecting.iter().map(|(_, one)| one.budget).collect();
+            return budgets::rejection(health, &all).map(|_| overlap(&all, namespace));
         }
-        let (position, pdb_state) = self.budgets.selecting(&pod.metadata).pop()?;
+        let (position, pdb_state) = selecting.pop()?;
         let (lost, needs_node) = self.lost.get(&position).copied().unwrap_or_default();
         let more = i32::from(is_surged) - lost;
         pdb_state.rejection(health, more)?;

@@ -17,7 +17,7 @@ use crate::checks::Check;
 use crate::names::truncated;
 use crate::pod_fields;
 use crate::pods::{self, NO_LABELS};
-use crate::services::{CountedService, LabeledPod, counted_for};
+use crate::services::{CountedService, LabeledPod, counted_for, naming_labels, own_services};
 use crate::surge::ReplicaSetOwner;
 
 /// The labels by which a Service can select one pod of a StatefulSet for good.
@@ -135,16 +135,58 @@ fn is_member(cluster: &IndexedCluster<'_>, one: &SimulatedEviction<'_>) -> bool 
         .is_some_and(|budget| cluster.applications.ready(one.pod, budget) > 1)
 }
 
+fn selecting<'c>(cluster: &'c IndexedCluster<'_>, pod: LabeledPod<'_>) -> Vec<&'c CountedService> {
+    let services = cluster.counted_services(pod).into_iter();
+    services.map(|(service, _)| service).collect()
+}
+
+/// A few of the pod's replicas, for which [`counted_for`] gives the same result as for all. For each label that names the pod, that
+/// depends only on whether a sibling has the same value, and on the sibling with the fewest Services of its own. One of each pair
+/// may be the pod itself.
+fn deciding_replicas<'c>(cluster: &'c IndexedCluster<'_>, pod: &'c Pod) -> Vec<&'c PodSummary> {
+    let (running, namespace) = (&cluster.capacity.pods.index, pod_fields::namespace(pod));
+    let (replicas, mut known) = (running.replicas(pod), cluster.deciding_siblings.borrow_mut());
+    let mut positions = Vec::new();
+    for (key, value) in naming_labels(labeled_pod(pod)) {
+        let workload = pod_fields::workload(pod).unwrap_or_default();
+        let fewest = known
+            .entry([namespace.to_owned(), workload, key.clone()])
+            .or_insert_with(|| {
+                let mut all = replicas.to_vec();
+                all.sort_by_cached_key(|one| {
+                    Some(own_services(labeled(running.at(*one)?), key, |pod| {
+                        selecting(cluster, pod)
+                    }))
+                });
+                all.into_iter().take(2).collect()
+            });
+        positions.extend(fewest.iter().copied());
+        let alike = running.with_label((key, value), namespace);
+        let (shorter, longer) = if alike.len() < replicas.len() {
+            (alike, replicas)
+        } else {
+            (replicas, alike)
+        };
+        positions.extend(
+            shorter
+                .iter()
+                .filter(|one| longer.binary_search(one).is_ok())
+                .take(2),
+        );
+    }
+    positions.into_iter().filter_map(|one| running.at(one)).collect()
+}
+
 /// Applies [`counted_for`]. If an operator gives each member a workload of its own, the other members are the siblings.
 fn counts(cluster: &IndexedCluster<'_>, service: &CountedService, one: &SimulatedEviction<'_>) -> bool {
-    let (pod, running) = (labeled_pod(one.pod), &cluster.capacity.pods);
-    let mut siblings = running.replicas(one.pod);
+    let (pod, running) = (labeled_pod(one.pod), &cluster.capacity.pods.index);
+    let mut siblings = deciding_replicas(cluster, one.pod);
     if let Some(budget) = one
         .budget
-        .filter(|_| siblings.len() < 2 && is_member(cluster, one))
+        .filter(|_| running.replicas(one.pod).len() < 2 && is_member(cluster, one))
         && let Some(selector) = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref())
     {
-        siblings = running.selected_by(selector, Some(pod.namespace));
+        siblings = running.selected_by(selector, Some(pod.namespace)).collect();
         siblings.retain(|other| {
             cluster
                 .budgets
@@ -157,14 +199,7 @@ fn counts(cluster: &IndexedCluster<'_>, service: &CountedService, one: &Simulate
         .iter()
         .map(|other| labeled(other))
         .filter(|other| other.name != pod.name);
-    let selecting = |pod| {
-        cluster
-            .counted_services(pod)
-            .into_iter()
-            .map(|(service, _)| service)
-            .collect()
-    };
-    counted_for(pod, siblings, selecting).contains(&service)
+    counted_for(pod, siblings, |pod| selecting(cluster, pod)).contains(&service)
 }
 
 /// Whether nothing that the simulation cannot follow may save the Service of an evicted pod.

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
-use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, STATEFUL_SET_INTERCEPTOR};
+use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
-use drydock_machinery::names::AllowedNames;
 use drydock_machinery::placement::Volumes;
 use k8s_openapi::api::admissionregistration::v1::RuleWithOperations;
 use k8s_openapi::api::core::v1::{
@@ -20,10 +19,9 @@ use serde::Deserialize;
 
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::{PackedPod, PodSummary};
-use crate::interceptors::{self, DeclaredInterceptors, RuleSource};
-use crate::surge::{self, Deployment, NoSurgeReason, SurgeMode, SurgeOptIn};
+use crate::surge::{Deployment, NoSurgeReason, SurgeMode, SurgeOptIn};
 use crate::workloads::Workloads;
-use crate::{agent, operators, pod_fields, pods, role};
+use crate::{operators, pod_fields, role};
 
 /// A validating or a mutating webhook.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -112,43 +110,6 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// The interceptors that the pod's EvictionRequest is predicted to have.
-    #[must_use]
-    pub fn interceptors(&self, found: &ParsedPod) -> DeclaredInterceptors {
-        let is_paced = self.workloads.of(&found.pod).is_some_and(|workload| {
-            self.surge != SurgeMode::Off
-                && workload.deployment.is_none()
-                && surge::opt_in(&workload.metadata) == Ok(Some(true))
-        });
-        let name = match self.surge_opt_in(found) {
-            Some(Ok(_)) => Some(DEPLOYMENT_INTERCEPTOR),
-            _ => is_paced.then_some(STATEFUL_SET_INTERCEPTOR),
-        };
-        let built_in = name.map(|name| RuleSource {
-            name,
-            priority: 10_000,
-            is_controller: true,
-        });
-        let built_in = built_in.or_else(|| self.agent_stops(&found.pod).then_some(agent::INTERCEPTOR));
-        let has_expressions = self
-            .rules
-            .iter()
-            .any(|rule| !rule.spec.match_conditions.is_empty());
-        let object = if has_expressions {
-            found.object()
-        } else {
-            found.outline()
-        };
-        interceptors::of_pod(
-            &object,
-            &self.rules,
-            &self.hooks,
-            self.namespace(&found.pod),
-            built_in.as_slice(),
-            &AllowedNames::default(),
-        )
-    }
-
     /// Whether surges are enabled for the pod's Deployment or Argo Rollout, or why not. `None` unless the pod is a replica of a
     /// known workload of those kinds.
     pub(super) fn surge_opt_in(&self, found: &ParsedPod) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
@@ -169,24 +130,6 @@ impl ClusterFacts {
             deployment.with_defaults(namespace, None),
             self.surge_opt_in(found)?.ok()?,
         ))
-    }
-
-    /// Whether this is a static pod that Drydock's node agent will stop.
-    pub(super) fn agent_stops(&self, pod: &Pod) -> bool {
-        if !pods::is_static(&pod.metadata) {
-            return false;
-        }
-        let node = self
-            .all_nodes
-            .iter()
-            .find(|one| one.metadata.name.as_deref() == Some(pod_fields::node(pod)));
-        let mut open = self.requests.iter().filter(|one| !one.is_finished());
-        let is_ready = |namespace: &str, name: &str| {
-            self.pod_summaries()
-                .any(|one| *one.name == *name && one.namespace() == namespace && one.is_ready)
-        };
-        agent::stops_if(pod, node, is_ready)
-            && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed_request(one))
     }
 
     /// A label of a namespace. The label `kubernetes.io/metadata.name` is known even if namespaces cannot be read.

@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::capacity::ClusterCapacity;
 use super::facts::ClusterFacts;
+use super::group_census::GroupCensus;
 use super::pod_summary::{PodSummary, can_finish, is_probed};
 use crate::hooks::group::{self, GroupInput, HookGroup, HookGroupMember, MemberHealth};
 use crate::hooks::{slots, waits_for_slot_without_limit};
@@ -70,7 +71,9 @@ impl<'a> Owners<'a> {
     pub(super) fn group_pods(
         &self,
         hook: &'a EvictionHook,
-        selected: Vec<&'a PodSummary>,
+        selected: &[&'a PodSummary],
+        capacity: &ClusterCapacity<'a>,
+        now: Timestamp,
     ) -> HookGroupPods<'a> {
         let of_slots = slots(hook).iter().map(|slot| Cow::from(&slot.owner_uid));
         let of_pods = selected
@@ -85,29 +88,60 @@ impl<'a> Owners<'a> {
             .flatten()
             .copied();
         let replicas = uids.iter().filter_map(|uid| self.replicas.get_key_value(&**uid));
+        let replicas = replicas.map(|(uid, count)| (uid.clone(), *count)).collect();
+        let siblings = owned
+            .filter(|pod| !names.contains(&*pod.name))
+            .map(|pod| HookGroupMember {
+                is_selected: false,
+                ..member_of_summary(&hook.spec, capacity, pod)
+            });
+        let selected = selected.iter().copied().filter(|pod| !pod.is_gated);
+        let stuck = selected.clone().filter(|pod| !pod.is_ready && pod.is_stuck(now));
+        let members = selected.map(|pod| member_of_summary(&hook.spec, capacity, pod));
+        let slots: Vec<_> = slots(hook).iter().collect();
         HookGroupPods {
-            siblings: owned.filter(|pod| !names.contains(&*pod.name)).collect(),
-            replicas: replicas.map(|(uid, count)| (uid.clone(), *count)).collect(),
-            slots: slots(hook).iter().collect(),
-            selected,
+            census: GroupCensus::new(members.chain(siblings).collect(), &slots, &replicas),
+            stuck: stuck.map(|pod| (&*pod.name, &*pod.node)).collect(),
+            slots,
+            replicas,
         }
     }
 }
 
 /// The group of a hook before any drain.
 pub(super) struct HookGroupPods<'a> {
-    /// The pods that the hook selects, and that have not ended.
-    pub(super) selected: Vec<&'a PodSummary>,
-    /// The pods that the hook does not select, but whose owner also owns a selected pod or is recorded in a slot.
-    siblings: Vec<&'a PodSummary>,
+    /// The unfinished pods that the hook selects, and those whose owner also owns a selected pod or is recorded in a slot.
+    census: GroupCensus<'a>,
+    /// By name, the nodes of the selected pods that are not expected to become ready.
+    stuck: HashMap<&'a str, &'a str>,
     slots: Vec<&'a Slot>,
     replicas: HashMap<String, usize>,
 }
 
+impl<'a> HookGroupPods<'a> {
+    /// The members in the best case. A stuck pod on a drained node recovers too, because it is evicted and starts anew elsewhere.
+    fn recovered(
+        &self,
+        mut members: Vec<HookGroupMember<'a>>,
+        drained: &BTreeSet<&str>,
+    ) -> Vec<HookGroupMember<'a>> {
+        members.retain(|one| one.is_selected && one.health != MemberHealth::Terminating);
+        for member in &mut members {
+            if self
+                .stuck
+                .get(member.name)
+                .is_none_or(|node| drained.contains(node))
+            {
+                member.health = MemberHealth::Ready;
+            }
+        }
+        members
+    }
+}
+
 /// The group under one assumption, best case or worst case, about whether its unavailable members recover.
 struct GroupScenario<'a> {
-    members: Vec<HookGroupMember<'a>>,
-    /// The group's current slots and replica counts. With `None`, no slot counts as taken and no pod as missing.
+    /// The group's current slots and replica counts. `None` in the best case, where no slot counts as taken and no pod as missing.
     current: Option<&'a HookGroupPods<'a>>,
     /// The *lost* members: those that were evicted, and whose replacement cannot run.
     lost: Vec<HookGroupMember<'a>>,
@@ -120,6 +154,8 @@ struct GroupScenario<'a> {
 pub(super) struct SimulatedGroup<'a> {
     spec: &'a EvictionHookSpec,
     capacity: &'a ClusterCapacity<'a>,
+    pods: &'a HookGroupPods<'a>,
+    drained: &'a BTreeSet<&'a str>,
     now: Timestamp,
     /// The UIDs of the pods that have a slot already.
     admitted: HashSet<&'a str>,
@@ -133,47 +169,32 @@ impl<'a> SimulatedGroup<'a> {
     pub(super) fn new(
         spec: &'a EvictionHookSpec,
         group_pods: &'a HookGroupPods<'a>,
-        drained: &BTreeSet<&str>,
+        drained: &'a BTreeSet<&'a str>,
         capacity: &'a ClusterCapacity<'a>,
         now: Timestamp,
     ) -> Self {
-        let (mut worst, mut best, mut failing) = (Vec::new(), Vec::new(), Vec::new());
         let retried = group_pods
             .slots
             .iter()
             .filter(|slot| crate::hooks::is_retried(spec, slot));
         let retried: HashSet<&str> = retried.map(|slot| slot.uid.as_str()).collect();
-        for pod in group_pods.selected.iter().filter(|pod| !pod.is_gated) {
-            let member = member_of_summary(spec, capacity, pod);
-            if member.health == MemberHealth::Unready && pod.is_stuck(now) && retried.contains(member.uid) {
-                failing.push(member.clone());
-            }
-            // In the best case a stuck pod on a drained node recovers too, because it is evicted and starts anew elsewhere.
-            let stays_down = pod.is_stuck(now) && !drained.contains(&*pod.node);
-            match member.health {
-                MemberHealth::Terminating => {}
-                health => best.push(HookGroupMember {
-                    health: if stays_down { health } else { MemberHealth::Ready },
-                    ..member.clone()
-                }),
-            }
-            worst.push(member);
-        }
-        worst.extend(group_pods.siblings.iter().map(|pod| HookGroupMember {
-            is_selected: false,
-            ..member_of_summary(spec, capacity, pod)
-        }));
+        let worst = group_pods.census.condensed(std::iter::empty());
+        let is_failing = |one: &&HookGroupMember<'a>| {
+            one.health == MemberHealth::Unready
+                && group_pods.stuck.contains_key(one.name)
+                && retried.contains(one.uid)
+        };
+        let failing = worst.iter().filter(is_failing).cloned().collect();
         let scenario =
-            |members: Vec<HookGroupMember<'a>>, group_pods: Option<&'a HookGroupPods<'a>>| GroupScenario {
-                group: count(spec, &members, group_pods, now),
-                members,
+            |members: &[HookGroupMember<'a>], group_pods: Option<&'a HookGroupPods<'a>>| GroupScenario {
+                group: count(spec, members, group_pods, now),
                 current: group_pods,
                 lost: Vec::new(),
                 failing: Vec::new(),
             };
         let mut best = GroupScenario {
             failing,
-            ..scenario(best, None)
+            ..scenario(&group_pods.recovered(worst.clone(), drained), None)
         };
         for member in &best.failing {
             best.group.take(member, FAILING);
@@ -181,9 +202,11 @@ impl<'a> SimulatedGroup<'a> {
         Self {
             spec,
             capacity,
+            pods: group_pods,
+            drained,
             now,
             admitted: group_pods.slots.iter().map(|slot| slot.uid.as_str()).collect(),
-            worst: scenario(worst, Some(group_pods)),
+            worst: scenario(&worst, Some(group_pods)),
             best,
         }
     }
@@ -239,7 +262,13 @@ impl<'a> SimulatedGroup<'a> {
     /// The group once the replacement of the pod is ready.
     fn after_surge(&self, scenario: &GroupScenario<'a>, surged: &HookGroupMember<'a>) -> HookGroup {
         let lost: HashSet<&str> = scenario.lost.iter().map(|one| one.uid).collect();
-        let mut members = scenario.members.clone();
+        let mut members = self
+            .pods
+            .census
+            .condensed(lost.iter().copied().chain([surged.uid]));
+        if scenario.current.is_none() {
+            members = self.pods.recovered(members, self.drained);
+        }
         for member in &mut members {
             member.is_surged = member.uid == surged.uid;
             if lost.contains(member.uid) {
@@ -288,7 +317,7 @@ fn count(
 
 fn member_of_summary<'a>(
     spec: &EvictionHookSpec,
-    capacity: &'a ClusterCapacity<'a>,
+    capacity: &ClusterCapacity<'a>,
     pod: &'a PodSummary,
 ) -> HookGroupMember<'a> {
     HookGroupMember {

@@ -3,7 +3,7 @@
 //! A hook's *group* limits how many of its pods are unavailable at once: each pod needs a *slot* before it is evicted. An
 //! *escalation* is a step of the NodeMaintenance's `spec.escalation` that skips interceptors or ignores PDBs after some time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, EvictionHookSpec, PROTECTED};
@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::capacity::ClusterCapacity;
 use super::facts::ClusterFacts;
 use super::groups::{HookGroupPods, NoSlot, Owners, SimulatedGroup};
-use super::index::by_namespace;
+use super::index::{SelectorIndex, by_namespace};
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::PodSummary;
 use super::report::Severity::{Blocks, Notes, Warns};
@@ -53,8 +53,9 @@ fn is_about_one_pod(reason: &str) -> bool {
 
 struct IndexedHook<'a> {
     hook: &'a EvictionHook,
-    selection: Selection,
-    group_pods: HookGroupPods<'a>,
+    selection: Arc<Selection>,
+    /// `None` if the hook limits nothing.
+    group_pods: Option<HookGroupPods<'a>>,
     /// A message if another hook's eviction order conflicts with this hook's.
     conflict: Option<String>,
 }
@@ -130,46 +131,89 @@ pub(super) enum HookWaitLimit {
 
 /// The hooks before any drain.
 pub(super) struct HookIndex<'a> {
-    /// The hooks, by namespace.
-    by_namespace: BTreeMap<&'a str, Vec<IndexedHook<'a>>>,
+    hooks: Vec<IndexedHook<'a>>,
+    index: SelectorIndex<'a>,
     /// The eviction order of the pods in each namespace that has hooks.
     pub(super) rankings: BTreeMap<&'a str, EvictionRanking>,
     pub(super) expression_budget: ExpressionBudget,
 }
 
 impl<'a> HookIndex<'a> {
-    pub(super) fn new(facts: &'a ClusterFacts, all_pods: &[&'a PodSummary]) -> Self {
-        let pods = by_namespace(all_pods.iter().copied(), |pod| &pod.metadata);
+    pub(super) fn new(
+        facts: &'a ClusterFacts,
+        all_pods: &[&'a PodSummary],
+        capacity: &ClusterCapacity<'a>,
+        now: Timestamp,
+    ) -> Self {
         let compile = |hook: &EvictionHook| Selection::of(hook).ok().map(Arc::new);
         let all = by_namespace(&facts.hooks, |hook| &hook.metadata).into_iter();
         let rankings: BTreeMap<_, _> = all
             .map(|(namespace, hooks)| (namespace, EvictionRanking::new(hooks, compile)))
             .collect();
-        let mut owners = BTreeMap::new();
-        let mut indexed_hooks: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for hook in &facts.hooks {
-            let Ok(selection) = Selection::of(hook) else {
-                continue;
-            };
-            let namespace = hooks::namespace(hook);
-            let mut members = pods.get(namespace).cloned().unwrap_or_default();
-            members.retain(|pod| !pod.is_terminal && selection.selects(pod.labels()));
-            let labels: Vec<_> = members.iter().map(|pod| pod.labels()).collect();
-            let ranking = rankings.get(namespace);
-            let conflict = ranking.and_then(|ranking| ranking.conflict(hooks::name(hook), &labels));
-            let neighbours = pods.get(namespace).map(Vec::as_slice).unwrap_or_default();
-            let of_namespace = owners
-                .entry(namespace)
-                .or_insert_with(|| Owners::new(facts, neighbours));
-            indexed_hooks.entry(namespace).or_default().push(IndexedHook {
-                hook,
-                selection,
-                group_pods: of_namespace.group_pods(hook, members),
-                conflict,
+        let compiled: Vec<_> = facts
+            .hooks
+            .iter()
+            .filter_map(|hook| Some((hook, compile(hook)?)))
+            .collect();
+        let selectors = compiled
+            .iter()
+            .map(|&(hook, _)| (hooks::namespace(hook), hook.spec.pod_selector.as_ref()));
+        let index = SelectorIndex::of_selectors(selectors);
+        let selecting = |pod: &PodSummary| {
+            let mut positions = index.candidates(&pod.metadata);
+            positions.retain(|hook| {
+                compiled
+                    .get(*hook)
+                    .is_some_and(|(_, one)| one.selects(pod.labels()))
             });
+            positions
+        };
+        // For each hook, its pods, and the hooks with an eviction order that share one of them.
+        let mut selected = BTreeMap::<_, (Vec<_>, BTreeSet<_>)>::new();
+        let has_order = |hook: &usize| {
+            compiled
+                .get(*hook)
+                .is_some_and(|(hook, _)| EvictionRanking::includes(hook))
+        };
+        for &pod in all_pods.iter().filter(|pod| !pod.is_terminal) {
+            let positions = selecting(pod);
+            let ordering: Vec<_> = positions.iter().copied().filter(has_order).collect();
+            for position in positions {
+                let (members, rivals) = selected.entry(position).or_default();
+                members.push(pod);
+                rivals.extend(ordering.iter().copied());
+            }
         }
+        let hooked = all_pods
+            .iter()
+            .copied()
+            .filter(|pod| rankings.contains_key(pod.namespace()));
+        let (pods, mut owners) = (by_namespace(hooked, |pod| &pod.metadata), BTreeMap::new());
+        let indexed = compiled
+            .iter()
+            .enumerate()
+            .map(|(position, &(hook, ref selection))| {
+                let (members, rivals) = selected.remove(&position).unwrap_or_default();
+                let labels: Vec<_> = members.iter().map(|pod| pod.labels()).collect();
+                let rivals = rivals.into_iter().filter_map(|one| Some(compiled.get(one)?.0));
+                let group_pods = hook.spec.effective_group().map(|_| {
+                    let namespace = hooks::namespace(hook);
+                    let neighbours = pods.get(namespace).map(Vec::as_slice).unwrap_or_default();
+                    let owners = owners
+                        .entry(namespace)
+                        .or_insert_with(|| Owners::new(facts, neighbours));
+                    owners.group_pods(hook, &members, capacity, now)
+                });
+                IndexedHook {
+                    hook,
+                    selection: Arc::clone(selection),
+                    group_pods,
+                    conflict: EvictionRanking::new(rivals, compile).conflict(hooks::name(hook), &labels),
+                }
+            });
         Self {
-            by_namespace: indexed_hooks,
+            hooks: indexed.collect(),
+            index,
             rankings,
             expression_budget: ExpressionBudget::default(),
         }
@@ -196,7 +240,7 @@ impl<'a> SimulatedHooks<'a> {
     pub(super) fn new(
         all: &'a HookIndex<'a>,
         capacity: &'a ClusterCapacity<'a>,
-        drain: &SimulatedDrain<'_>,
+        drain: &'a SimulatedDrain<'a>,
         now: Timestamp,
     ) -> Self {
         let escalation = drain.escalation();
@@ -212,9 +256,8 @@ impl<'a> SimulatedHooks<'a> {
         for found in drain.pods {
             for indexed in hooks.of(&found.pod) {
                 let spec = &indexed.hook.spec;
-                if spec.effective_group().is_some() {
-                    let count =
-                        || SimulatedGroup::new(spec, &indexed.group_pods, &drain.nodes, capacity, now);
+                if let Some(group_pods) = &indexed.group_pods {
+                    let count = || SimulatedGroup::new(spec, group_pods, &drain.nodes, capacity, now);
                     hooks.groups.entry(indexed.key()).or_insert_with(count);
                 }
             }
@@ -226,10 +269,9 @@ impl<'a> SimulatedHooks<'a> {
         if self.is_skipped {
             return Vec::new();
         }
-        let indexed_hooks = self.all.by_namespace.get(pod_fields::namespace(pod));
-        indexed_hooks
-            .into_iter()
-            .flatten()
+        let positions = self.all.index.candidates(&pod.metadata).into_iter();
+        positions
+            .filter_map(|position| self.all.hooks.get(position))
             .filter(|one| one.selects(pod))
             .collect()
     }

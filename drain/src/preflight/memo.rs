@@ -3,27 +3,26 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The cache's capacity. It is small because each result can be as large as the list of nodes.
-const MAX_RESULTS: usize = 128;
-
 /// A cache that drops its least recently used entry when it is full. That entry is the first in the vector.
-pub(super) struct LruMemo<K, V>(RefCell<Vec<(K, Rc<V>)>>);
+///
+/// The capacity is small because each result can be as large as the list of nodes.
+pub(super) struct LruMemo<K, V, const CAPACITY: usize = 128>(RefCell<Vec<(K, Rc<V>)>>);
 
-impl<K: PartialEq, V> LruMemo<K, V> {
+impl<K: PartialEq, V, const CAPACITY: usize> LruMemo<K, V, CAPACITY> {
     pub(super) const fn new() -> Self {
         Self(RefCell::new(Vec::new()))
     }
 
-    pub(super) fn get(&self, key: &K) -> Option<Rc<V>> {
+    fn get(&self, key: &K) -> Option<Rc<V>> {
         let mut entries = self.0.borrow_mut();
         let position = entries.iter().rposition(|(known, _)| known == key)?;
         entries.get_mut(position..)?.rotate_left(1);
         entries.last().map(|(_, value)| Rc::clone(value))
     }
 
-    pub(super) fn insert(&self, key: K, value: V) -> Rc<V> {
+    fn insert(&self, key: K, value: V) -> Rc<V> {
         let (mut entries, value) = (self.0.borrow_mut(), Rc::new(value));
-        if entries.len() >= MAX_RESULTS {
+        if entries.len() >= CAPACITY {
             entries.remove(0);
         }
         entries.push((key, Rc::clone(&value)));

@@ -21,9 +21,11 @@ mod doubts;
 mod effects;
 mod endpoints;
 mod facts;
+mod group_census;
 mod groups;
 mod hooks;
 mod index;
+mod interception;
 mod late_surges;
 mod losses;
 mod lost_pods;
@@ -31,6 +33,7 @@ mod memo;
 mod neighbors;
 mod node_equivalence;
 mod node_groups;
+mod node_view;
 mod nodes;
 mod opt_in;
 mod outcome;
@@ -66,7 +69,7 @@ use self::cluster::IndexedCluster;
 pub use self::doubt::Doubt;
 pub use self::facts::{ClusterFacts, UnreadKind, Webhook};
 pub use self::index::SelectorIndex;
-pub(crate) use self::index::by_namespace;
+pub use self::interception::InterceptorIndex;
 pub use self::parsed_pod::ParsedPod;
 pub use self::pod_summary::{PackedPod, PodPacker, PodSummary};
 pub use self::protected::protected_pods;
@@ -104,7 +107,10 @@ pub struct Prediction {
 pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
     let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
     let unpacked: Vec<_> = facts.pods.iter().map(PackedPod::unpack).collect();
-    let (cluster, pods) = (IndexedCluster::new(facts, now), Vec::from_iter(&unpacked));
+    let (cluster, pods) = (
+        IndexedCluster::for_one_drain(facts, now),
+        Vec::from_iter(&unpacked),
+    );
     let drain = SimulatedDrain {
         rules: &rules,
         nodes: facts.nodes.iter().map(String::as_str).collect(),
@@ -115,11 +121,11 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
         template_sized: None,
         doubts_come_true: false,
     };
-    let mut report = FindingCollector::default();
+    let (mut report, node_states) = (FindingCollector::default(), nodes::NodeStates::new(facts));
     let mut nodes: BTreeMap<String, DrainPodCounts> = BTreeMap::new();
     for name in drain.nodes.iter().copied() {
         nodes.entry(name.to_owned()).or_default();
-        for finding in nodes::state(facts, name, cluster.capacity.nodes.get(name).copied()) {
+        for finding in node_states.findings(name, cluster.capacity.nodes.get(name).copied()) {
             report.on_node(name, finding);
         }
     }

@@ -8,18 +8,17 @@ use std::slice;
 
 use drydock_machinery::anti_affinity::AntiAffinity;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, ObjectMeta};
 
-use super::counted::RunningPods;
-use super::index::SelectorIndex;
+use super::index::{SelectorIndex, namespace};
 use super::pod_summary::{PodSummary, anti_affinity_terms};
 use crate::leaves_last::affinity_terms;
 use crate::{pod_fields, pods};
 
-type Namespaces = BTreeMap<String, Namespace>;
+pub(super) type Namespaces = BTreeMap<String, Namespace>;
 
 /// A compiled term of an affinity or an anti-affinity. Both select pods in the same way.
-struct Term<'a> {
+pub(super) struct Term<'a> {
     key: &'a str,
     rules: AntiAffinity<'a>,
     /// A node that has the topology key, since `rules` only tell which domains are taken.
@@ -27,7 +26,7 @@ struct Term<'a> {
 }
 
 impl<'a> Term<'a> {
-    fn new(term: &'a PodAffinityTerm, owner: &'a ObjectMeta) -> Self {
+    pub(super) fn new(term: &'a PodAffinityTerm, owner: &'a ObjectMeta) -> Self {
         let mut probe = Node::default();
         probe.metadata.labels = Some([(term.topology_key.clone(), String::new())].into());
         Self {
@@ -37,7 +36,7 @@ impl<'a> Term<'a> {
         }
     }
 
-    fn selects(&self, pod: &ObjectMeta, namespaces: &Namespaces) -> bool {
+    pub(super) fn selects(&self, pod: &ObjectMeta, namespaces: &Namespaces) -> bool {
         let taken = self
             .rules
             .taken_domains([(pod, &self.probe)], |name| namespaces.get(name));
@@ -45,71 +44,140 @@ impl<'a> Term<'a> {
     }
 }
 
+/// The owner's namespace, unless the term can select pods of others.
+pub(super) fn only_namespace<'o>(term: &PodAffinityTerm, owner: &'o ObjectMeta) -> Option<&'o str> {
+    let mut listed = term.namespaces.iter().flatten();
+    Some(namespace(owner)).filter(|own| term.namespace_selector.is_none() && listed.all(|name| name == own))
+}
+
+/// A term that selects the same pods as this term of `owner`, whichever pod has it. It has no topology key.
+pub(super) fn ownerless(term: &PodAffinityTerm, owner: &ObjectMeta) -> PodAffinityTerm {
+    let mut selector = term.label_selector.clone();
+    for (keys, operator) in [
+        (&term.match_label_keys, "In"),
+        (&term.mismatch_label_keys, "NotIn"),
+    ] {
+        for key in keys.iter().flatten() {
+            if let Some(selector) = &mut selector
+                && let Some(value) = owner.labels.as_ref().and_then(|all| all.get(key))
+            {
+                let expressions = selector.match_expressions.get_or_insert_default();
+                expressions.push(LabelSelectorRequirement {
+                    key: key.clone(),
+                    operator: operator.to_owned(),
+                    values: Some(vec![value.clone()]),
+                });
+            }
+        }
+    }
+    PodAffinityTerm {
+        label_selector: selector,
+        namespaces: only_namespace(term, owner)
+            .map_or_else(|| term.namespaces.clone(), |own| Some(vec![own.to_owned()])),
+        namespace_selector: term.namespace_selector.clone(),
+        ..PodAffinityTerm::default()
+    }
+}
+
+/// Whether `other` is a replica with the pod's own anti-affinity. Such replicas repel each other, which that anti-affinity covers.
+fn is_twin(pod: &Pod, other: &PodSummary) -> bool {
+    other.namespace() == pod_fields::namespace(pod)
+        && pods::workload(&pod.metadata).is_some_and(|own| pods::workload(&other.metadata) == Some(own))
+        && other.anti_affinity.as_deref() == anti_affinity_terms(pod)
+}
+
+/// A term of a required anti-affinity, and the running pods that have it.
+pub(super) struct RepellingTerm<'a> {
+    term: Term<'a>,
+    /// Their positions, in order.
+    pub(super) pods: Vec<usize>,
+    /// One of the pods, if they are all replicas with the same terms.
+    only: Option<&'a PodSummary>,
+}
+
 /// The running pods that have a required anti-affinity.
 pub(super) struct RepellingPods<'a> {
-    /// The replicas that share their terms.
-    groups: Vec<Vec<&'a PodSummary>>,
-    /// Each with the position of its group.
-    terms: Vec<(Term<'a>, usize)>,
+    terms: Vec<RepellingTerm<'a>>,
     index: SelectorIndex<'a>,
-    /// The positions of the terms that can select pods of other namespaces.
-    across_namespaces: Vec<usize>,
 }
 
 impl<'a> RepellingPods<'a> {
     pub(super) fn new(running: &[&'a PodSummary]) -> Self {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for &pod in running {
+        let mut replicas = BTreeMap::new();
+        for (position, &pod) in running.iter().enumerate() {
             if let Some(terms) = &pod.anti_affinity {
                 let key = (
                     terms.as_ptr().addr(),
                     pod.namespace(),
                     pods::workload(&pod.metadata),
                 );
-                groups.entry(key).or_default().push(pod);
+                replicas.entry(key).or_insert((pod, Vec::new())).1.push(position);
             }
         }
-        let groups: Vec<Vec<&'a PodSummary>> = groups.into_values().collect();
-        let (mut terms, mut required, mut across_namespaces) = (Vec::new(), Vec::new(), Vec::new());
-        for (group, pod) in groups.iter().filter_map(|pods| pods.first().copied()).enumerate() {
+        let (mut terms, mut selectors, mut known) =
+            (Vec::<RepellingTerm<'a>>::new(), Vec::new(), BTreeMap::new());
+        for (pod, positions) in replicas.into_values() {
             for wire in pod.anti_affinity.as_deref().unwrap_or_default() {
-                let term = Term::new(wire, &pod.metadata);
-                across_namespaces.extend((!term.rules.is_within_namespace()).then_some(terms.len()));
-                let labels = wire
-                    .label_selector
-                    .as_ref()
-                    .and_then(|all| all.match_labels.as_ref());
-                required.push((pod.namespace(), labels));
-                terms.push((term, group));
+                // A term is neither ordered nor hashable, but its text is.
+                let key = (
+                    &wire.topology_key,
+                    format!("{:?}", ownerless(wire, &pod.metadata)),
+                );
+                if let Some(same) = terms.get_mut(*known.entry(key).or_insert(selectors.len())) {
+                    same.pods.extend(&positions);
+                    same.only = None;
+                    continue;
+                }
+                let within = only_namespace(wire, &pod.metadata).unwrap_or(SelectorIndex::ANY_NAMESPACE);
+                selectors.push((within, wire.label_selector.as_ref()));
+                terms.push(RepellingTerm {
+                    term: Term::new(wire, &pod.metadata),
+                    pods: positions.clone(),
+                    only: Some(pod),
+                });
             }
+        }
+        for term in &mut terms {
+            term.pods.sort_unstable();
+            term.pods.dedup();
         }
         Self {
-            groups,
             terms,
-            index: SelectorIndex::new(&required),
-            across_namespaces,
+            index: SelectorIndex::of_selectors(selectors),
         }
     }
 
-    /// The pods that keep this pod out of their domains, each group with the topology key.
-    fn of(&self, pod: &Pod, namespaces: &Namespaces) -> Vec<(&'a str, &[&'a PodSummary])> {
-        // Replicas with the same terms repel each other, which the pod's own anti-affinity covers at less cost.
-        let is_replica = |other: &&PodSummary| {
-            other.namespace() == pod_fields::namespace(pod)
-                && pods::workload(&pod.metadata)
-                    .is_some_and(|own| pods::workload(&other.metadata) == Some(own))
-                && other.anti_affinity.as_deref() == anti_affinity_terms(pod)
-        };
-        let mut positions = self.index.candidates(&pod.metadata);
-        positions.extend(&self.across_namespaces);
-        let terms = positions
-            .into_iter()
-            .filter_map(|position| self.terms.get(position));
-        terms
-            .filter(|(term, _)| term.selects(&pod.metadata, namespaces))
-            .filter_map(|(term, group)| Some((term.key, self.groups.get(*group)?.as_slice())))
-            .filter(|(_, pods)| !pods.first().is_some_and(is_replica))
-            .collect()
+    /// The rules that tie a replacement of the pod to other pods.
+    pub(super) fn rules(&'a self, pod: &'a Pod, namespaces: &Namespaces) -> NeighborRules<'a> {
+        let positions = self.index.candidates(&pod.metadata).into_iter();
+        let terms = positions.filter_map(|position| Some((position, self.terms.get(position)?)));
+        let repelling = terms.filter(|(_, one)| {
+            !one.only.is_some_and(|other| is_twin(pod, other)) && one.term.selects(&pod.metadata, namespaces)
+        });
+        NeighborRules {
+            repelling: repelling.collect(),
+            affinity: pod.spec.iter().flat_map(affinity_terms).collect(),
+        }
+    }
+}
+
+/// What draws one replacement to other pods, or keeps it from them.
+#[derive(Default)]
+pub(super) struct NeighborRules<'n> {
+    /// The terms of other pods that select the pod, each with a number that identifies it.
+    pub(super) repelling: Vec<(usize, &'n RepellingTerm<'n>)>,
+    /// The pod's required affinity. One pod has to satisfy all terms.
+    pub(super) affinity: Vec<&'n PodAffinityTerm>,
+}
+
+impl<'n> NeighborRules<'n> {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.repelling.is_empty() && self.affinity.is_empty()
+    }
+
+    pub(super) fn topology_keys(&self) -> impl Iterator<Item = &'n str> {
+        let own = self.affinity.iter().map(|term| term.topology_key.as_str());
+        own.chain(self.repelling.iter().map(|(_, one)| one.term.key))
     }
 }
 
@@ -128,8 +196,6 @@ pub(super) struct Neighbors<'n> {
     closed: BTreeMap<&'n str, BTreeSet<&'n str>>,
     /// The values of each topology key of which its node needs one. `None` allows any value.
     required: BTreeMap<&'n str, Option<BTreeSet<&'n str>>>,
-    /// The nodes of the pods that open or close a domain.
-    pub(super) hosts: Vec<&'n Node>,
     has_moving_target: bool,
 }
 
@@ -138,35 +204,34 @@ fn label<'n>(node: &'n Node, key: &str) -> Option<&'n str> {
 }
 
 impl<'n> Neighbors<'n> {
+    /// `others` must include the pods that `rules` are about, each with its position. The result holds for the nodes of which
+    /// all such pods are given, and for their domains if equivalent nodes stand for the rest.
     pub(super) fn of(
         pod: &'n Pod,
-        running: &'n RunningPods<'_>,
-        repelling: &'n RepellingPods<'_>,
+        rules: &NeighborRules<'n>,
+        others: &[(usize, &PodSummary)],
         namespaces: &Namespaces,
         locate: impl Fn(&PodSummary) -> Whereabouts<'n>,
     ) -> Self {
         let mut found = Self::default();
-        for (key, pods) in repelling.of(pod, namespaces) {
-            for node in pods.iter().flat_map(|other| locate(other).nodes) {
-                found.closed.entry(key).or_default().extend(label(node, key));
-                found.hosts.push(node);
-            }
+        for (_, RepellingTerm { term, pods, .. }) in &rules.repelling {
+            let repelling = others
+                .iter()
+                .filter(|(position, other)| pods.binary_search(position).is_ok() && !is_twin(pod, other));
+            let nodes = repelling.flat_map(|(_, other)| locate(other).nodes);
+            let closed = found.closed.entry(term.key).or_default();
+            closed.extend(nodes.filter_map(|node| label(node, term.key)));
         }
-        let wires: Vec<_> = pod.spec.iter().flat_map(affinity_terms).collect();
-        let terms: Vec<_> = wires.iter().map(|wire| Term::new(wire, &pod.metadata)).collect();
-        let Some((wire, first)) = wires.first().zip(terms.first()) else {
+        if rules.affinity.is_empty() {
             return found;
-        };
-        // One pod has to satisfy all terms.
-        let is_target = |other: &ObjectMeta| terms.iter().all(|term| term.selects(other, namespaces));
-        let within = first
-            .rules
-            .is_within_namespace()
-            .then(|| pod_fields::namespace(pod));
-        let candidates = wire
-            .label_selector
+        }
+        let terms: Vec<_> = rules
+            .affinity
             .iter()
-            .flat_map(|selector| running.selected_by(selector, within));
+            .map(|wire| Term::new(wire, &pod.metadata))
+            .collect();
+        let is_target = |other: &ObjectMeta| terms.iter().all(|term| term.selects(other, namespaces));
+        let candidates = others.iter().map(|(_, other)| *other);
         let mut targets: Vec<&'n Node> = Vec::new();
         for place in candidates.filter(|other| is_target(&other.metadata)).map(&locate) {
             if place.is_moving {
@@ -183,7 +248,6 @@ impl<'n> Neighbors<'n> {
                 .required
                 .insert(term.key, (!is_first).then(|| values.collect()));
         }
-        found.hosts.extend(targets);
         found
     }
 
@@ -193,10 +257,6 @@ impl<'n> Neighbors<'n> {
             self.required.values_mut().for_each(|values| *values = None);
         }
         self.has_moving_target
-    }
-
-    pub(super) fn topology_keys(&self) -> impl Iterator<Item = &'n str> {
-        self.closed.keys().chain(self.required.keys()).copied()
     }
 
     pub(super) fn attract_to(&self, node: &Node) -> bool {

@@ -37,6 +37,9 @@ pub(super) fn volume_selectors<'v>(
     claims(pod).filter_map(|claim| nodes_of(volumes.get(&claim)?))
 }
 
+/// A label with more values than this has [domains](super::node_groups). With fewer, a pod touches most of them anyway.
+const FEW_VALUES: usize = 8;
+
 pub(super) struct NodeEquivalence<'a> {
     /// All nodes, sorted by name.
     nodes: Vec<&'a Node>,
@@ -44,19 +47,30 @@ pub(super) struct NodeEquivalence<'a> {
     shared: HashSet<&'a str>,
     /// The positions in `nodes`, by node name and by each label value that identifies a node.
     identified: HashMap<&'a str, Vec<usize>>,
+    /// By key and value, the position of the first node with that label.
+    first_with: HashMap<&'a str, HashMap<&'a str, usize>>,
+    /// The positions of the nodes that every simulated drain empties. They form groups of their own.
+    pub(super) always_drained: BTreeSet<usize>,
     /// The cached groups, by the label keys that a pod selects on.
-    groupings: LruMemo<Vec<String>, NodeGroups>,
+    groupings: LruMemo<Vec<(String, bool)>, NodeGroups>,
 }
 
 impl<'a> NodeEquivalence<'a> {
     /// `nodes` must be sorted by name.
     pub(super) fn new(nodes: Vec<&'a Node>) -> Self {
-        let (mut seen, mut shared) = (HashSet::new(), HashSet::new());
-        for (key, value) in nodes.iter().flat_map(|node| pairs(node.metadata.labels.as_ref())) {
-            // Treat a label with a numeric value as shared too, because the operators Gt and Lt select numbers without naming
-            // them.
-            if !seen.insert((key, value)) || value.parse::<i64>().is_ok() {
-                shared.insert(key);
+        let (mut first_with, mut shared) = (HashMap::<_, HashMap<_, _>>::new(), HashSet::new());
+        for (position, node) in nodes.iter().enumerate() {
+            for (key, value) in pairs(node.metadata.labels.as_ref()) {
+                let first = *first_with
+                    .entry(key)
+                    .or_default()
+                    .entry(value)
+                    .or_insert(position);
+                // Treat a label with a numeric value as shared too, because the operators Gt and Lt select numbers without naming
+                // them.
+                if first != position || value.parse::<i64>().is_ok() {
+                    shared.insert(key);
+                }
             }
         }
         let mut identified: HashMap<_, Vec<_>> = HashMap::new();
@@ -70,6 +84,8 @@ impl<'a> NodeEquivalence<'a> {
             nodes,
             shared,
             identified,
+            first_with,
+            always_drained: BTreeSet::new(),
             groupings: LruMemo::new(),
         }
     }
@@ -91,20 +107,47 @@ impl<'a> NodeEquivalence<'a> {
                 .filter(|one| one.effect != "PreferNoSchedule")
                 .map(|one| &one.key)
                 .collect();
-            NodeGroups::by(self.nodes.iter().map(|node| {
+            let domain_key = self.domain_key(criteria);
+            NodeGroups::by(self.nodes.iter().enumerate().map(|(position, node)| {
+                let is_told_apart = |key| self.shared.contains(key) && Some(key) != domain_key;
                 let labels = pairs(node.metadata.labels.as_ref())
                     .filter(|(key, _)| criteria.labels.contains_key(key))
-                    .map(|(key, value)| (key, self.shared.contains(key).then_some(value)));
+                    .map(|(key, value)| (key, is_told_apart(key).then_some(value)));
                 let taints = taints(node)
                     .filter(|one| hard.contains(&one.key))
                     .map(|one| (&one.key, &one.value, &one.effect));
-                (
+                let kind = (
                     labels.collect::<Vec<_>>(),
                     taints.collect::<Vec<_>>(),
                     is_schedulable(node),
+                    self.always_drained.contains(&position),
+                );
+                (
+                    kind,
+                    domain_key.and_then(|key| node.metadata.labels.as_ref()?.get(key)),
                 )
             }))
         })
+    }
+
+    /// Of the labels that would each make many groups, the one with the most values.
+    fn domain_key<'c>(&self, criteria: &NodeCriteria<'c>) -> Option<&'c str> {
+        let keys = criteria.labels.keys().copied();
+        let shared = keys.filter(|key| self.shared.contains(key) && !criteria.compares(key));
+        let (values, key) = shared
+            .filter_map(|key| Some((self.first_with.get(key)?.len(), key)))
+            .max()?;
+        (values > FEW_VALUES).then_some(key)
+    }
+
+    /// The [named](Self::named) nodes, and a node of each domain that `criteria` name.
+    pub(super) fn special(&self, criteria: &NodeCriteria<'_>) -> BTreeSet<usize> {
+        let mut special = self.named(criteria);
+        if let Some(key) = self.domain_key(criteria) {
+            let values = criteria.labels.get(key).into_iter().flatten();
+            special.extend(values.filter_map(|value| self.first_with.get(key)?.get(value)));
+        }
+        special
     }
 
     /// The positions of the nodes that `criteria` name, by node name or by a label value that identifies the node.
@@ -119,12 +162,10 @@ impl<'a> NodeEquivalence<'a> {
 
     /// A sample that represents all nodes except `excluded`: one node of each group, and every node that `criteria` name.
     pub(super) fn sample(&self, criteria: &NodeCriteria<'_>, excluded: &BTreeSet<usize>) -> Vec<&'a Node> {
-        let (groups, named) = (self.groups(criteria), self.named(criteria));
-        let special = &named | excluded;
-        let ordinary = groups
-            .ordinary(&special)
-            .filter_map(|(mut nodes, _)| nodes.next());
+        let named = self.special(criteria);
+        let ordinary = self.groups(criteria).sample(&(&named | excluded), 1).nodes;
         ordinary
+            .into_iter()
             .chain(&named - excluded)
             .filter_map(|node| self.at(node))
             .collect()

@@ -1,5 +1,7 @@
 //! Findings about the nodes to drain, about Drydock's controller, and about Drydock's own pods on those nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use drydock_client::nodemaintenance::{RELEASED, RESTORED};
 use drydock_machinery::node_release::{Mark, release};
 use drydock_machinery::own_pods::{Verdict, verdict};
@@ -46,50 +48,67 @@ pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
     Warns.finding(check, format!("Drydock needs this pod. {message}"))
 }
 
-/// The findings about the node itself, such as an existing cordon or NodeMaintenance. Includes a finding if Drydock's controller
-/// is down.
-pub(super) fn state(facts: &ClusterFacts, name: &str, node: Option<&Node>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    if let Some(why) = &facts.controller_down {
-        findings.push(
-            Blocks
-                .finding(Check::ControllerDown, why)
-                .with_command(DOCTOR.to_owned()),
-        );
-    }
-    for maintenance in &facts.maintenances {
-        for (reason, check) in [(RESTORED, Check::Restored), (RELEASED, Check::Released)] {
-            let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
-            if blockers.any(|one| one.reason == reason && one.node == name)
-                && let Some((text, command)) =
-                    hint(reason, maintenance.metadata.name.as_deref().unwrap_or_default())
-            {
-                findings.push(Warns.finding(check, text).with_command(command));
+/// What the cluster's NodeMaintenances and Drydock's controller mean for each node.
+pub(super) struct NodeStates<'a> {
+    controller_down: Option<&'a str>,
+    /// By node, the findings about maintenances that leave it alone.
+    skipped: BTreeMap<&'a str, Vec<Finding>>,
+}
+
+impl<'a> NodeStates<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts) -> Self {
+        let mut skipped = BTreeMap::<_, Vec<_>>::new();
+        for maintenance in &facts.maintenances {
+            let name = maintenance.metadata.name.as_deref().unwrap_or_default();
+            for (reason, check) in [(RESTORED, Check::Restored), (RELEASED, Check::Released)] {
+                let blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
+                let nodes = blockers
+                    .filter(|one| one.reason == reason)
+                    .map(|one| one.node.as_str());
+                for node in nodes.collect::<BTreeSet<_>>() {
+                    let finding = hint(reason, name)
+                        .map(|(text, command)| Warns.finding(check, text).with_command(command));
+                    skipped.entry(node).or_default().extend(finding);
+                }
             }
         }
+        Self {
+            controller_down: facts.controller_down.as_deref(),
+            skipped,
+        }
     }
-    let Some(node) = node else { return findings };
-    if let Some(existing) = release(node, Mark::Keep) {
-        let message = format!(
-            "The node is under maintenance already ({}). If a drain is running there, its plan and options apply too, and this prediction ignores them.",
-            existing.maintenances.join(", ")
-        );
-        findings.push(
-            Notes
-                .finding(Check::UnderMaintenance, message)
-                .with_command(format!("kubectl drydock explain node/{}", quoted(name))),
-        );
-    } else if node.spec.iter().any(|spec| spec.unschedulable == Some(true)) {
-        findings.push(Notes.finding(
-            Check::Cordoned,
-            "The node is cordoned already, and stays cordoned after the maintenance.",
-        ));
-    }
-    if node.metadata.deletion_timestamp.is_some() {
-        findings.push(Warns.finding(
+
+    /// The findings about the node itself, such as an existing cordon or NodeMaintenance. Includes a finding if Drydock's
+    /// controller is down.
+    pub(super) fn findings(&self, name: &str, node: Option<&Node>) -> Vec<Finding> {
+        let down = self
+            .controller_down
+            .map(|why| Blocks.finding(Check::ControllerDown, why));
+        let mut findings = Vec::from_iter(down.map(|finding| finding.with_command(DOCTOR.to_owned())));
+        findings.extend(self.skipped.get(name).into_iter().flatten().cloned());
+        let Some(node) = node else { return findings };
+        if let Some(existing) = release(node, Mark::Keep) {
+            let message = format!(
+                "The node is under maintenance already ({}). If a drain is running there, its plan and options apply too, and this prediction ignores them.",
+                existing.maintenances.join(", ")
+            );
+            findings.push(
+                Notes
+                    .finding(Check::UnderMaintenance, message)
+                    .with_command(format!("kubectl drydock explain node/{}", quoted(name))),
+            );
+        } else if node.spec.iter().any(|spec| spec.unschedulable == Some(true)) {
+            findings.push(Notes.finding(
+                Check::Cordoned,
+                "The node is cordoned already, and stays cordoned after the maintenance.",
+            ));
+        }
+        if node.metadata.deletion_timestamp.is_some() {
+            findings.push(Warns.finding(
             Check::NodeDeleting,
             "The node is being deleted. Once the node is gone, Kubernetes deletes its pods regardless of PDBs and hooks.",
         ));
+        }
+        findings
     }
-    findings
 }

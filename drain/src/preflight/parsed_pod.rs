@@ -1,6 +1,7 @@
 //! The parsed form of a pod whose eviction is being simulated.
 
 use std::collections::HashSet;
+use std::sync::OnceLock;
 
 use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
 use drydock_machinery::codec;
@@ -25,6 +26,7 @@ pub struct ParsedPod {
     /// memory.
     pub(super) json: String,
     newer: NewerSpec,
+    names_surge: OnceLock<bool>,
 }
 
 #[derive(Deserialize)]
@@ -33,7 +35,7 @@ struct NewerPod {
 }
 
 /// The fields of the spec that are merely proposed for Kubernetes, or that only some of its versions have.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct NewerSpec {
     eviction_interceptors: Value,
@@ -49,7 +51,11 @@ impl ParsedPod {
     ///
     /// The text is not the JSON of a pod.
     pub fn parse(json: &str) -> serde_json::Result<Self> {
-        let json = trim::json(json).into_owned();
+        Self::parse_trimmed(trim::json(json).into_owned(), true)
+    }
+
+    /// Reads what [`trim::json`] has left of a pod. Without `has_newer_fields`, a second pass over the text is spared.
+    pub(super) fn parse_trimmed(json: String, has_newer_fields: bool) -> serde_json::Result<Self> {
         let mut pod: Pod = serde_json::from_str(&json)?;
         trim_metadata(&mut pod.metadata);
         pod.spec.iter_mut().for_each(trim_spec);
@@ -65,8 +71,19 @@ impl ParsedPod {
             ];
             lists.into_iter().flatten().for_each(trim_statuses);
         }
-        let newer = serde_json::from_str::<NewerPod>(&json)?.spec.unwrap_or_default();
-        Ok(Self { pod, json, newer })
+        let newer = has_newer_fields
+            .then(|| serde_json::from_str::<NewerPod>(&json))
+            .transpose()?;
+        Ok(Self {
+            pod,
+            json,
+            newer: newer.and_then(|pod| pod.spec).unwrap_or_default(),
+            names_surge: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn has_newer_fields(&self) -> bool {
+        self.newer != NewerSpec::default()
     }
 
     /// The whole pod, as input for CEL expressions. Each call parses the JSON again.
@@ -91,7 +108,9 @@ impl ParsedPod {
     /// Whether the pod declares the Deployment interceptor, and so opts in to a surge (its replacement starts before its
     /// eviction).
     pub(crate) fn names_surge(&self) -> bool {
-        Declarations::of_pod(&self.outline()).names(DEPLOYMENT_INTERCEPTOR)
+        *self
+            .names_surge
+            .get_or_init(|| Declarations::of_pod(&self.outline()).names(DEPLOYMENT_INTERCEPTOR))
     }
 
     pub(super) fn has_scheduling_group(&self) -> bool {

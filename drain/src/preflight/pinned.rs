@@ -8,10 +8,11 @@ use std::collections::HashMap;
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::placement::claims;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm};
 
 use super::cluster::IndexedCluster;
-use super::pod_summary::{can_finish, is_probed};
+use super::neighbors::only_namespace;
+use super::pod_summary::{PodSummary, can_finish, is_probed};
 use super::report::Finding;
 use super::scope::SimulatedDrain;
 use super::serving::serving_workload;
@@ -73,11 +74,20 @@ fn pin(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, pod: &Pod) -> O
     NodePin::of(spec, &volumes, others.iter().copied())
 }
 
-/// Whether the pod's affinity lets a replacement run only beside pods that cannot leave its node.
-pub(super) fn is_tied(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, pod: &Pod) -> bool {
+/// Whether the pod's affinity lets a replacement run only beside pods that cannot leave its node. `beside` are the drain's pods
+/// on that node.
+pub(super) fn is_tied(
+    cluster: &IndexedCluster<'_>,
+    drain: &SimulatedDrain<'_>,
+    pod: &Pod,
+    beside: &[&Pod],
+) -> bool {
     let Some((spec, node)) = pod.spec.as_ref().zip(cluster.capacity.node_of(pod)) else {
         return false;
     };
+    if !has_required_affinity(spec) {
+        return false;
+    }
     let others = other_nodes(cluster, drain, pod, &node_criteria(spec, &[]));
     confining_terms(spec, node, others.iter().copied())
         .into_iter()
@@ -85,26 +95,29 @@ pub(super) fn is_tied(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, 
             let meets = |other: &&Pod| {
                 !pod_fields::is_terminal(other) && is_met_by(term, &pod.metadata, &other.metadata, node)
             };
-            let is_beside = |other: &&Pod| pod_fields::node(other) == pod_fields::node(pod);
-            let beside = drain
-                .pods
-                .iter()
-                .map(|found| &found.pod)
-                .filter(is_beside)
-                .filter(meets);
+            let beside = beside.iter().copied().filter(meets);
             let mut needed = beside
                 .filter(|other| workload(&other.metadata) != workload(&pod.metadata))
                 .peekable();
             needed.peek().is_some()
                 && needed.all(|other| pin(cluster, drain, other).is_some_and(|pin| pin.lasts_for_drain(node)))
-                && cluster
-                    .facts
-                    .pod_summaries()
-                    .filter(|other| {
-                        !other.is_terminal && is_met_by(term, &pod.metadata, &other.metadata, node)
-                    })
+                && may_meet(cluster, term, pod)
+                    .filter(|other| is_met_by(term, &pod.metadata, &other.metadata, node))
                     .all(|other| *other.node == *pod_fields::node(pod))
         })
+}
+
+/// A superset of the unfinished pods that this affinity term of `pod` selects.
+fn may_meet<'a>(
+    cluster: &'a IndexedCluster<'_>,
+    term: &'a PodAffinityTerm,
+    pod: &'a Pod,
+) -> impl Iterator<Item = &'a PodSummary> {
+    let (capacity, within) = (&cluster.capacity, only_namespace(term, &pod.metadata));
+    term.label_selector.iter().flat_map(move |selector| {
+        let running = capacity.pods.index.selected_by(selector, within);
+        running.chain(capacity.terminating.selected_by(selector, within))
+    })
 }
 
 /// The pods that are evicted after others on their node, each with the cause that pins it to the node, if any. `reaches(a, b)`

@@ -93,6 +93,7 @@ pub struct PackedPod {
     /// The facts that can be read without [`Self::unpack`].
     pub summary: PodSummary,
     json: PackedText,
+    has_newer_fields: bool,
 }
 
 impl PackedPod {
@@ -100,7 +101,7 @@ impl PackedPod {
     #[must_use]
     pub fn unpack(&self) -> ParsedPod {
         // Parsing does not fail, because the same text was parsed before it was packed.
-        ParsedPod::parse(&self.json.text()).unwrap_or_default()
+        ParsedPod::parse_trimmed(self.json.text(), self.has_newer_fields).unwrap_or_default()
     }
 
     /// The JSON of [`ParsedPod::object`], still packed.
@@ -125,6 +126,7 @@ impl PodPacker {
         PackedPod {
             summary: self.summarize(&found.pod),
             json: self.texts.pack(&found.json),
+            has_newer_fields: found.has_newer_fields(),
         }
     }
 

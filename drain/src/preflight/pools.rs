@@ -48,11 +48,21 @@ pub(super) fn next_of_pool(node: &Node) -> Option<Node> {
     })
 }
 
-/// A spare node for an upgrade: a ready copy of `node` under another name, without the taints that come from a drain or from the
-/// node's conditions.
+/// A spare node for an upgrade: a copy of the [`returned`] node under another name.
 pub(super) fn spare(node: &Node, number: usize) -> Node {
     let name = format!("(spare {number})");
-    let labels = renamed_labels(node, &name);
+    Node {
+        metadata: ObjectMeta {
+            labels: Some(renamed_labels(node, &name)),
+            name: Some(name),
+            ..ObjectMeta::default()
+        },
+        ..returned(node)
+    }
+}
+
+/// The node once it is back in service: ready, and without the taints that come from a drain or from its conditions.
+pub(super) fn returned(node: &Node) -> Node {
     let mut taints = node
         .spec
         .as_ref()
@@ -63,8 +73,8 @@ pub(super) fn spare(node: &Node, number: usize) -> Node {
     });
     Node {
         metadata: ObjectMeta {
-            name: Some(name),
-            labels: Some(labels),
+            name: node.metadata.name.clone(),
+            labels: node.metadata.labels.clone(),
             ..ObjectMeta::default()
         },
         spec: Some(NodeSpec {

@@ -4,27 +4,24 @@
 //! of all nodes. A *spare* is a node that an upgrade adds. In a *surge*, the replacement starts while the old pod still runs.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
-use drydock_machinery::anti_affinity::AntiAffinity;
+use drydock_machinery::anti_affinity::{AntiAffinity, TakenDomains};
 use drydock_machinery::placement::{Pinned, Placement, claims};
 use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::capacity::{ClusterCapacity, SchedulableNode};
 use super::cluster::IndexedCluster;
-use super::counted::CountedPods;
 use super::doubt::Doubt;
 use super::doubts::{self, Doubts};
-use super::neighbors::{Neighbors, Whereabouts};
-use super::node_equivalence::{is_schedulable, name, volume_selectors};
-use super::pod_summary::PodSummary;
-use super::pools::{NEW_NODE, next_of_pool, spare};
-use super::resources::{Amounts, priority, requests};
+use super::neighbors::{NeighborRules, Neighbors};
+use super::node_equivalence::name;
+use super::node_view::{NodeView, SimulatedNodes, criteria};
+use super::pools::{NEW_NODE, next_of_pool, returned, spare};
+use super::resources::{Amounts, merge, priority, requests};
 use super::scope::{ContendedResources, SchedulingOrder, SimulatedDrain};
-use crate::node_criteria::NodeCriteria;
-use crate::surge::{ClusterLayout, Constraints, SchedulingObstacle, Topology, selects_one_node};
+use crate::surge::{Constraints, SchedulingObstacle, Topology, selects_one_node};
 use crate::{pod_fields, pods};
 
 /// Why a replacement fits on no node.
@@ -77,19 +74,6 @@ pub(super) enum Destination<'a> {
 
 fn constraints(pod: &Pod) -> Constraints {
     pod.spec.as_ref().map(Constraints::of).unwrap_or_default()
-}
-
-/// The node labels and node names that the pod's scheduling rules and volumes depend on.
-fn criteria<'c>(
-    capacity: &'c ClusterCapacity<'_>,
-    pod: &Pod,
-    constraints: &'c Constraints,
-) -> NodeCriteria<'c> {
-    let mut criteria = constraints.node_criteria();
-    for nodes in volume_selectors(pod, &capacity.volumes) {
-        criteria.add_selector(nodes);
-    }
-    criteria
 }
 
 /// The pod can preempt only pods whose priority is below the returned value.
@@ -180,16 +164,41 @@ pub(super) fn other_scheduler(pod: &Pod) -> Option<&str> {
     name.filter(|name| !["", "default-scheduler"].contains(name))
 }
 
-/// The cluster's nodes, classified for one pod's scheduling rules at this point of the drain.
-struct NodeView {
-    constraints: Constraints,
-    counted: Rc<CountedPods>,
-    /// The positions of the nodes that the pod's scheduling rules or its volumes name.
-    named: BTreeSet<usize>,
-    /// The positions of the nodes that are evaluated individually, such as the drained nodes and those in `named`.
-    special: BTreeSet<usize>,
-    /// How many nodes of each group the sample needs, so that a topology spread sees enough domains.
-    min_domains: usize,
+/// The namespace of a pod, and the kind and name of its workload.
+type Owner<'a> = (&'a str, Option<(&'a str, &'a str)>);
+
+fn owner(pod: &Pod) -> Owner<'_> {
+    (pod_fields::namespace(pod), pods::workload(&pod.metadata))
+}
+
+/// The summed requests of the replacements on one node, by priority.
+#[derive(Default)]
+struct AddedRequests<'a> {
+    all: BTreeMap<i32, Amounts>,
+    by_owner: BTreeMap<Owner<'a>, BTreeMap<i32, Amounts>>,
+}
+
+/// One pod's replacement, and the nodes on which it is tried.
+struct Attempt<'t> {
+    pod: &'t Pod,
+    needed: Amounts,
+    view: &'t NodeView<'t>,
+    /// The positions of the existing nodes, in order.
+    nodes: Vec<usize>,
+    /// The node that Karpenter would add.
+    next: Option<&'t Node>,
+    taken: TakenDomains<'t>,
+    topology: Topology,
+}
+
+/// Where a replacement runs, and a doubt if it runs there only beside a pod that moves too.
+type Placed<'a> = Result<(Destination<'a>, Option<Doubt>), Unschedulable>;
+
+/// A search that has found a node, at this position, without a doubt about its neighbors.
+struct Search {
+    pod: *const Pod,
+    is_surge: bool,
+    node: usize,
 }
 
 /// The scheduling state of one simulated drain: its changes on top of the shared [`ClusterCapacity`].
@@ -198,14 +207,11 @@ pub(super) struct ReplacementScheduler<'a> {
     capacity: &'a ClusterCapacity<'a>,
     drain: &'a SimulatedDrain<'a>,
     spares: Vec<SchedulableNode<'a>>,
-    /// The positions of the drained nodes.
-    drained: BTreeSet<usize>,
-    /// The positions of the nodes on which replacements use up capacity.
-    filled: BTreeSet<usize>,
-    /// By node, the pods whose replacements run there, with their resource requests.
-    added: BTreeMap<&'a str, Vec<(&'a Pod, Amounts)>>,
-    /// By an evicted pod's namespace and name, the node of its replacement; `None` if no replacement runs.
-    moved: BTreeMap<(&'a str, &'a str), Option<&'a Node>>,
+    nodes: SimulatedNodes<'a>,
+    /// By the name of the node.
+    added: BTreeMap<&'a str, AddedRequests<'a>>,
+    /// The last search, which a surge needs twice. Any move makes it void.
+    last_search: RefCell<Option<Search>>,
     pub(super) contended: RefCell<ContendedResources>,
     pub(super) doubts: RefCell<Doubts>,
 }
@@ -226,20 +232,9 @@ impl<'a> ReplacementScheduler<'a> {
             capacity,
             drain,
             spares,
-            drained: drain
-                .nodes
-                .iter()
-                .filter_map(|node| capacity.equivalence.position(node))
-                .collect(),
-            filled: match drain.order {
-                SchedulingOrder::Last(taken) => taken
-                    .keys()
-                    .filter_map(|node| capacity.equivalence.position(node))
-                    .collect(),
-                SchedulingOrder::InTurn | SchedulingOrder::First => BTreeSet::new(),
-            },
+            nodes: SimulatedNodes::new(capacity, drain),
             added: BTreeMap::new(),
-            moved: BTreeMap::new(),
+            last_search: RefCell::default(),
             contended: RefCell::default(),
             doubts: RefCell::default(),
         }
@@ -247,103 +242,24 @@ impl<'a> ReplacementScheduler<'a> {
 
     pub(super) fn has_schedulable_node(&self, pod: &Pod) -> bool {
         let constraints = constraints(pod);
-        let nodes = self
-            .capacity
-            .equivalence
-            .sample(&constraints.node_criteria(), &self.drained);
-        let open = nodes
-            .into_iter()
-            .filter(|node| is_schedulable(node))
-            .chain(self.drain.spares);
+        let nodes = self.nodes.in_service(&constraints.node_criteria());
+        let open = nodes.into_iter().chain(self.drain.spares);
         self.capacity.nodes.is_empty() || constraints.allow_any(open, self.capacity.node_of(pod))
     }
 
     /// Why the pod's scheduling constraints favor evicting the pod before its replacement is created, if they do.
     pub(super) fn obstacle(&self, pod: &Pod) -> Option<SchedulingObstacle> {
-        let (host, view) = (self.capacity.node_of(pod)?, self.view(pod, &Neighbors::default()));
-        Topology::new(&view.constraints, &pod.metadata, &self.layout(pod, &view, true)?).obstacle(host)
-    }
-
-    fn view(&self, pod: &Pod, neighbors: &Neighbors<'_>) -> NodeView {
-        let (capacity, constraints) = (self.capacity, constraints(pod));
-        let mut criteria = criteria(capacity, pod, &constraints);
-        for key in neighbors.topology_keys() {
-            criteria.add_topology_key(key);
-        }
-        let counted = capacity
-            .pods
-            .counted_for(pod, &constraints, &criteria, &capacity.equivalence);
-        let (named, min_domains) = (capacity.equivalence.named(&criteria), criteria.min_domains.max(1));
-        let special = self
-            .drained
-            .iter()
-            .chain(&self.filled)
-            .chain(&named)
-            .chain(&counted.special);
-        let hosts = neighbors
-            .hosts
-            .iter()
-            .filter_map(|node| capacity.equivalence.position(name(node)));
-        NodeView {
-            special: special.copied().chain(hosts).collect(),
-            constraints,
-            counted,
-            named,
-            min_domains,
-        }
-    }
-
-    /// A sample of the cluster: the nodes in `view.special` and a few nodes of each group, with the pods that the pod's
-    /// constraints count. `None` if the constraints do not depend on other pods. In a surge, the pod itself is counted too.
-    fn layout(&self, pod: &Pod, view: &NodeView, is_surge: bool) -> Option<ClusterLayout<'a>> {
-        if !view.constraints.depend_on_pods() {
-            return None;
-        }
-        let (capacity, equivalence) = (self.capacity, &self.capacity.equivalence);
-        let (mut layout, mut shown) = (
-            ClusterLayout::default(),
-            view.special.iter().copied().collect::<Vec<_>>(),
-        );
-        for (mut nodes, count) in view.counted.groups.ordinary(&view.special) {
-            shown.extend(nodes.by_ref().take(view.min_domains));
-            if let Some(like) = nodes.next().and_then(|node| equivalence.at(node))
-                && let Some(last) = shown.last().and_then(|node| equivalence.at(*node))
-            {
-                layout
-                    .omitted
-                    .insert(name(last), (like, count - view.min_domains));
-            }
-        }
-        for position in shown.into_iter().map(Some).chain([None]) {
-            let node = position.and_then(|node| equivalence.at(node));
-            layout.nodes.extend(node.map(|node| {
-                (
-                    node,
-                    is_schedulable(node) && !self.drain.nodes.contains(name(node)),
-                )
-            }));
-            for other in capacity.pods.on(&view.counted, position) {
-                if (is_surge || other.key() != (pod_fields::namespace(pod), pod_fields::name(pod)))
-                    && let Some(node) = self.moved.get(&other.key()).copied().unwrap_or(node)
-                {
-                    layout.pods.push((&other.metadata, node));
-                    let found = capacity.namespaces.get(other.namespace());
-                    layout
-                        .namespaces
-                        .extend(found.map(|found| (other.namespace(), found)));
-                }
-            }
-        }
-        layout
-            .nodes
-            .extend(self.drain.spares.iter().map(|spare| (spare, true)));
-        Some(layout)
+        let (host, rules) = (self.capacity.node_of(pod)?, NeighborRules::default());
+        let constraints = Some(constraints(pod)).filter(Constraints::depend_on_pods)?;
+        let view = self.nodes.view(pod, &constraints, &rules);
+        let layout = self.nodes.layout(&view, &self.nodes.sample(&view, &[]), true)?;
+        Topology::new(&constraints, &pod.metadata, &layout).obstacle(host)
     }
 
     /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn remove(&mut self, pod: &'a Pod) {
-        self.moved
-            .insert((pod_fields::namespace(pod), pod_fields::name(pod)), None);
+        self.last_search.take();
+        self.nodes.record(pod, None);
     }
 
     /// Records that the pod's replacement runs at `destination`. Does nothing unless that is an existing or a spare node.
@@ -361,11 +277,16 @@ impl<'a> ReplacementScheduler<'a> {
         else {
             return;
         };
-        self.filled.extend(self.capacity.equivalence.position(name(node)));
-        let needed = self.needed(pod);
-        self.added.entry(name(node)).or_default().push((pod, needed));
-        self.moved
-            .insert((pod_fields::namespace(pod), pod_fields::name(pod)), Some(node));
+        self.last_search.take();
+        self.nodes.record(pod, Some(node));
+        let (needed, added) = (self.needed(pod), self.added.entry(name(node)).or_default());
+        for sums in [&mut added.all, added.by_owner.entry(owner(pod)).or_default()] {
+            merge(
+                sums.entry(priority(pod)).or_default(),
+                needed.clone(),
+                i128::saturating_add,
+            );
+        }
     }
 
     fn needed(&self, pod: &Pod) -> Amounts {
@@ -377,70 +298,34 @@ impl<'a> ReplacementScheduler<'a> {
         )
     }
 
-    /// `next` is the node that Karpenter would add.
-    fn neighbors<'n>(&'n self, pod: &'n Pod, is_surge: bool, next: Option<&'n Node>) -> Neighbors<'n> {
-        let capacity = self.capacity;
-        let locate = |other: &PodSummary| {
-            let (own, is_drained) = (
-                capacity.node(&other.node),
-                self.drain.nodes.contains(&*other.node),
-            );
-            let (nodes, is_moving) = if other.key() == (pod_fields::namespace(pod), pod_fields::name(pod)) {
-                (Vec::from_iter(own.filter(|_| is_surge)), false)
-            } else if is_drained && pods::is_daemon_set_pod(&other.metadata) {
-                (
-                    own.into_iter().chain(self.drain.spares).chain(next).collect(),
-                    false,
-                )
-            } else {
-                let moved: &BTreeMap<(&str, &str), Option<&'a Node>> = &self.moved;
-                let node = moved.get(&other.key()).copied().unwrap_or(own);
-                (
-                    Vec::from_iter(node),
-                    is_drained && node.is_some() && !pods::is_static(&other.metadata),
-                )
-            };
-            Whereabouts { nodes, is_moving }
-        };
-        Neighbors::of(
-            pod,
-            &capacity.pods,
-            &capacity.repelling,
-            capacity.namespaces,
-            locate,
-        )
-    }
-
     /// Whether the pod's replacement could run on the pod's own node, once that is back in service. A running pod proves nothing:
     /// the scheduler ignores the labels, taints and neighbors that its node has gained or lost since.
     pub(super) fn can_return(&self, pod: &Pod) -> bool {
         let Some(node) = self.capacity.node_of(pod) else {
             return true;
         };
-        let returned = Node {
-            metadata: node.metadata.clone(),
-            ..spare(node, 1)
-        };
+        let returned = returned(node);
         let fit = Placement::new(&[], &[], &[], &self.capacity.volumes).fits(&replacement(pod), &returned);
-        let mut neighbors = self.neighbors(pod, false, None);
+        if matches!(fit, Err(Pinned::NoNode | Pinned::Volume(_))) {
+            return false;
+        }
+        let rules = self.capacity.repelling.rules(pod, self.capacity.namespaces);
+        if rules.is_empty() {
+            return true;
+        }
+        let constraints = constraints(pod);
+        let view = self.nodes.view(pod, &constraints, &rules);
+        let mut neighbors = self
+            .nodes
+            .neighbors(&view, &self.nodes.sample(&view, &[]), false, None);
         neighbors.follow_moving_target();
-        !matches!(fit, Err(Pinned::NoNode | Pinned::Volume(_)))
-            && neighbors.attract_to(node)
-            && !neighbors.repel_from(node)
+        neighbors.attract_to(node) && !neighbors.repel_from(node)
     }
 
     /// Finds a place for the pod's replacement, and records any doubt that it starts there. If `is_surge` is set, the old pod
     /// still runs.
     pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<Destination<'a>, Unschedulable> {
-        let next = self.capacity.node_of(pod).and_then(next_of_pool);
-        let mut neighbors = self.neighbors(pod, is_surge, next.as_ref());
-        let (destination, doubt) = match self.place(pod, is_surge, &neighbors, next.as_ref()) {
-            Err(_) if neighbors.follow_moving_target() => (
-                self.place(pod, is_surge, &neighbors, next.as_ref())?,
-                Some(Doubt::MovingNeighbor),
-            ),
-            placed => (placed?, None),
-        };
+        let (destination, doubt) = self.place_once(pod, is_surge)?;
         let of_destination = || match destination {
             Destination::Node(name) => doubts::on_node(self.cluster, pod, self.capacity.node(name)),
             Destination::NewNode => Some(Doubt::NodePool),
@@ -459,47 +344,100 @@ impl<'a> ReplacementScheduler<'a> {
         Ok(destination)
     }
 
-    fn place(
-        &self,
-        pod: &Pod,
-        is_surge: bool,
-        neighbors: &Neighbors<'_>,
-        next: Option<&Node>,
-    ) -> Result<Destination<'a>, Unschedulable> {
+    /// Like [`Self::place`], but does not repeat the last search.
+    fn place_once(&self, pod: &Pod, is_surge: bool) -> Placed<'a> {
+        let (equivalence, mut last) = (&self.capacity.equivalence, self.last_search.borrow_mut());
+        let same = last
+            .as_ref()
+            .filter(|last| std::ptr::eq(last.pod, pod) && last.is_surge == is_surge);
+        if let Some(node) = same.and_then(|last| equivalence.at(last.node)) {
+            return Ok((Destination::Node(name(node)), None));
+        }
+        let placed = self.place(pod, is_surge);
+        if let Ok((Destination::Node(name), None)) = placed {
+            *last = equivalence
+                .position(name)
+                .map(|node| Search { pod, is_surge, node });
+        }
+        placed
+    }
+
+    fn place(&self, pod: &Pod, is_surge: bool) -> Placed<'a> {
         let capacity = self.capacity;
         if other_scheduler(pod).is_some() && !is_tied_to_node(capacity, pod) {
-            return Ok(Destination::OtherScheduler);
+            return Ok((Destination::OtherScheduler, None));
         }
         if capacity.nodes.is_empty() {
             // Even without the nodes, it is known that a pod that selects a single node has no other node to go to.
             return if pod.spec.as_ref().is_some_and(selects_one_node) {
                 Err(Unschedulable::Constraints)
             } else {
-                Ok(Destination::Unknown)
+                Ok((Destination::Unknown, None))
             };
         }
-        let (replacement, needed) = (replacement(pod), self.needed(pod));
-        let placement = Placement::new(&[], &[], &[], &capacity.volumes);
-        let (mut view, lowest) = (self.view(pod, neighbors), lowest_unpreemptable_priority(pod));
+        let (constraints, rules) = (
+            constraints(pod),
+            capacity.repelling.rules(pod, capacity.namespaces),
+        );
+        let (view, filled) = (self.nodes.view(pod, &constraints, &rules), &self.nodes.filled);
+        let (needed, lowest) = (self.needed(pod), lowest_unpreemptable_priority(pod));
         let lacks = |node| capacity.schedulable_at(node)?.lacks(&needed, lowest, &[]);
-        let tried = view
+        let demand = capacity.demand(&needed, lowest);
+        let mut nodes = view
             .counted
             .groups
-            .worth_trying(&view.special, capacity.demand(&needed, lowest), lacks);
-        view.special.extend(tried);
-        let layout = self.layout(pod, &view, is_surge);
+            .worth_trying(&view.special, filled, demand, lacks);
+        let (sample, next) = (
+            self.nodes.sample(&view, &nodes),
+            capacity.node_of(pod).and_then(next_of_pool),
+        );
+        nodes.extend(view.special.union(filled));
+        nodes.sort_unstable();
+        let layout = self.nodes.layout(&view, &sample, is_surge);
         let others = layout.iter().flat_map(|layout| &layout.pods).copied();
-        let taken = AntiAffinity::of(pod).taken_domains(others, |name| capacity.namespaces.get(name));
-        let topology = layout
-            .as_ref()
-            .filter(|_| view.constraints.has_spread())
-            .map(|layout| Topology::new(&view.constraints, &pod.metadata, layout))
-            .unwrap_or_default();
-        let existing = view.special.difference(&self.drained).filter_map(|node| {
-            let (open, group) = (
-                capacity.schedulable_at(*node)?,
-                view.counted.groups.of_node.get(*node),
-            );
+        let attempt = Attempt {
+            pod,
+            needed,
+            view: &view,
+            nodes,
+            next: next.as_ref(),
+            taken: AntiAffinity::of(pod).taken_domains(others, |name| capacity.namespaces.get(name)),
+            topology: layout
+                .as_ref()
+                .filter(|_| constraints.has_spread())
+                .map(|layout| Topology::new(&constraints, &pod.metadata, layout))
+                .unwrap_or_default(),
+        };
+        let mut neighbors = self.nodes.neighbors(&view, &sample, is_surge, next.as_ref());
+        match self.first_fit(&attempt, &neighbors) {
+            Err(_) if neighbors.follow_moving_target() => {
+                Ok((self.first_fit(&attempt, &neighbors)?, Some(Doubt::MovingNeighbor)))
+            }
+            placed => Ok((placed?, None)),
+        }
+    }
+
+    fn first_fit(
+        &self,
+        attempt: &Attempt<'_>,
+        neighbors: &Neighbors<'_>,
+    ) -> Result<Destination<'a>, Unschedulable> {
+        let Attempt {
+            pod,
+            needed,
+            view,
+            next,
+            taken,
+            topology,
+            ..
+        } = attempt;
+        let (capacity, replacement) = (self.capacity, replacement(pod));
+        let placement = Placement::new(&[], &[], &[], &capacity.volumes);
+        let existing = attempt.nodes.iter().filter_map(|node| {
+            let open = capacity
+                .schedulable_at(*node)
+                .filter(|open| !self.drain.nodes.contains(open.name))?;
+            let group = view.counted.groups.of_node.get(*node);
             Some((open.name, open, group.filter(|_| !view.named.contains(node))))
         });
         let spares = self.spares.iter().map(|spare| (spare.name, spare, None));
@@ -533,7 +471,7 @@ impl<'a> ReplacementScheduler<'a> {
                 Unschedulable::AntiAffinity
             } else if !topology.spread_allows(open.node) {
                 Unschedulable::Spread
-            } else if let Some(resource) = self.lacks(open, pod, &needed, &mut contended) {
+            } else if let Some(resource) = self.lacks(open, pod, needed, &mut contended) {
                 Unschedulable::Resource(resource.to_owned())
             } else if name == NEW_NODE {
                 return Ok(Destination::NewNode);
@@ -556,16 +494,21 @@ impl<'a> ReplacementScheduler<'a> {
         contended: &mut ContendedResources,
     ) -> Option<&'n str> {
         let lowest = lowest_unpreemptable_priority(pod);
-        let is_replica = |other: &Pod| {
-            other.metadata.namespace == pod.metadata.namespace
-                && pods::workload(&other.metadata) == pods::workload(&pod.metadata)
-        };
+        let added: Option<&AddedRequests<'_>> = self.added.get(open.name);
         let short = |is_first: bool| {
-            let added = self.added.get(open.name).into_iter().flatten();
-            let added =
-                added.filter(|(other, _)| priority(other) >= lowest && (!is_first || is_replica(other)));
-            let added: Vec<&Amounts> = added.map(|(_, amounts)| amounts).collect();
-            open.lacks(needed, lowest, &added)
+            let sums = added.and_then(|added| {
+                if is_first {
+                    added.by_owner.get(&owner(pod))
+                } else {
+                    Some(&added.all)
+                }
+            });
+            let kept = sums.into_iter().flat_map(|sums| sums.range(lowest..));
+            open.lacks(
+                needed,
+                lowest,
+                &kept.map(|(_, amounts)| amounts).collect::<Vec<_>>(),
+            )
         };
         match self.drain.order {
             SchedulingOrder::First => short(true),
@@ -574,7 +517,7 @@ impl<'a> ReplacementScheduler<'a> {
             }
             SchedulingOrder::InTurn => {
                 let resource = short(false)?;
-                if self.added.contains_key(open.name) && short(true).is_none() {
+                if added.is_some() && short(true).is_none() {
                     contended.insert(open.name.to_owned(), resource.to_owned());
                 }
                 Some(resource)

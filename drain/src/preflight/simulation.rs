@@ -58,11 +58,17 @@ pub(super) struct Simulation<'a> {
     replicas: BTreeMap<(&'a str, String), SimulatedReplicas>,
     disruptions: SimulatedDisruptions<'a>,
     pub(super) hooks: SimulatedHooks<'a>,
+    /// The pods of the drain.
+    by_node: BTreeMap<&'a str, Vec<&'a Pod>>,
     pub(super) evictions: Vec<SimulatedEviction<'a>>,
 }
 
 impl<'a> Simulation<'a> {
     pub(super) fn new(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for pod in drain.pods.iter().map(|found| &found.pod) {
+            by_node.entry(pod_fields::node(pod)).or_default().push(pod);
+        }
         Self {
             cluster,
             drain,
@@ -71,6 +77,7 @@ impl<'a> Simulation<'a> {
             replicas: BTreeMap::new(),
             disruptions: SimulatedDisruptions::new(&cluster.budgets),
             hooks: SimulatedHooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
+            by_node,
             evictions: Vec::new(),
         }
     }
@@ -195,7 +202,8 @@ impl<'a> Simulation<'a> {
                 surge_outcome,
                 SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..)
             );
-        if is_tried && pinned::is_tied(self.cluster, self.drain, &found.pod) {
+        let beside = self.by_node.get(pod_fields::node(&found.pod)).map(Vec::as_slice);
+        if is_tried && pinned::is_tied(self.cluster, self.drain, &found.pod, beside.unwrap_or_default()) {
             return SurgeOutcome::None(TIED.to_owned());
         }
         surge_outcome
@@ -228,7 +236,7 @@ impl<'a> Simulation<'a> {
         let mut profile = wait_hooks::profile_with(
             pod,
             || found.object(),
-            &cluster.facts.hooks,
+            cluster.interceptors.hooks(pod),
             &cluster.hooks.expression_budget,
         );
         if self.drain.is_plain {
@@ -282,7 +290,11 @@ impl<'a> Simulation<'a> {
         // Mention an application's interceptor that may still make the eviction succeed. A hook that limits how many of its pods
         // are unavailable does not count, because its action, if it has one, waits for the PDB too.
         let awaits_budget = |name: &str| {
-            let hook = crate::hooks::find(&self.cluster.facts.hooks, pod_fields::namespace(pod), name);
+            let hook = crate::hooks::find(
+                self.cluster.interceptors.hooks(pod),
+                pod_fields::namespace(pod),
+                name,
+            );
             hook.is_some_and(|hook| hook.spec.effective_group().is_some())
         };
         if skip != Some(0)

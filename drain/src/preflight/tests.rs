@@ -9,8 +9,10 @@ use crate::{pods, trim};
 
 mod argo;
 mod check;
+mod dice;
 mod endpoints;
 mod hooks;
+mod indexes;
 mod operators;
 mod opt_in;
 mod replacements;

@@ -184,14 +184,14 @@ fn targets<'a>(
         let declared = if drain.is_plain {
             DeclaredInterceptors::default()
         } else {
-            facts.interceptors(found)
+            cluster.interceptors.of(found)
         };
         let treatment = rules.treat(&PodProfile {
             is_protection_lifted: declared.lifts_protection,
             ..PodProfile::of(pod)
         });
         let mut stays = false;
-        if let Some((check, message)) = why_it_stays(pod, treatment, facts.agent_stops(pod)) {
+        if let Some((check, message)) = why_it_stays(pod, treatment, cluster.interceptors.agent_stops(pod)) {
             stays = true;
             report.push((pod, Notes.finding(check, message)));
         } else if !drain.is_plain && facts.is_own(pod) {

@@ -68,35 +68,15 @@ impl Constraints {
         of_terms.chain(self.spread_selectors())
     }
 
-    /// The label keys that the topology spread constraints and the required anti-affinity read on other pods.
-    pub(crate) fn pod_label_keys(&self) -> BTreeSet<&str> {
-        let of_spreads = self
-            .spreads
-            .iter()
-            .chain(&self.soft_spreads)
-            .map(|one| &one.match_label_keys);
-        let of_terms = self
-            .anti_affinity
-            .iter()
-            .flat_map(|one| [&one.match_label_keys, &one.mismatch_label_keys]);
-        let selected = self.selectors().flat_map(|selector| {
-            let expressions = selector.match_expressions.iter().flatten().map(|one| &one.key);
-            expressions.chain(selector.match_labels.iter().flat_map(BTreeMap::keys))
-        });
-        of_spreads
-            .chain(of_terms)
-            .flatten()
-            .flatten()
-            .chain(selected)
-            .map(String::as_str)
-            .collect()
+    /// The topology spread constraints whose selectors [`Self::spread_selectors`] returns.
+    pub(crate) fn all_spreads(&self) -> impl Iterator<Item = &TopologySpreadConstraint> {
+        self.spreads.iter().chain(&self.soft_spreads)
     }
 
     /// The label selectors of the topology spread constraints: those with `DoNotSchedule`, and those with `ScheduleAnyway` that
     /// do not spread by hostname.
     pub fn spread_selectors(&self) -> impl Iterator<Item = &LabelSelector> {
-        let spreads = self.spreads.iter().chain(&self.soft_spreads);
-        spreads.filter_map(|one| one.label_selector.as_ref())
+        self.all_spreads().filter_map(|one| one.label_selector.as_ref())
     }
 
     /// The terms of the required pod anti-affinity.

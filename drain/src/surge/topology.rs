@@ -40,8 +40,8 @@ pub struct ClusterLayout<'a> {
     /// The namespaces of `pods`, by name.
     pub namespaces: BTreeMap<&'a str, &'a Namespace>,
     /// The nodes that were left out of `nodes` because they and their pods are equivalent to a listed node. The key is the listed
-    /// node's name. The value is one of the omitted nodes, as an example, and their number.
-    pub omitted: BTreeMap<&'a str, (&'a Node, usize)>,
+    /// node's name. Each value is one of a set of omitted nodes, as an example, and their number.
+    pub omitted: BTreeMap<&'a str, Vec<(&'a Node, usize)>>,
 }
 
 impl<'a> ClusterLayout<'a> {
@@ -247,14 +247,11 @@ impl Spread {
             .unzip();
         for (other, node) in layout.pods_in_namespace_of(pod) {
             if eligible.contains(name(node)) && selects(other) {
-                // Count the pod once more for each omitted equivalent node in the same domain. Equivalent nodes either all share
-                // one domain, or each form a domain of their own. Such domains can be left out, since they would only repeat this
-                // domain's count.
-                let omitted = layout
-                    .omitted
-                    .get(name(node))
-                    .filter(|(like, _)| domain(like) == domain(node));
-                *counts.entry(domain(node)).or_default() += 1 + omitted.map_or(0, |(_, count)| *count);
+                // Count the pod once more for each omitted equivalent node in the same domain. The nodes of a set are either all
+                // in this domain, or all in others. Such domains can be left out, since they would only repeat this domain's count.
+                let omitted = layout.omitted.get(name(node)).into_iter().flatten();
+                let here = omitted.filter(|(like, _)| domain(like) == domain(node));
+                *counts.entry(domain(node)).or_default() += 1 + here.map(|(_, count)| count).sum::<usize>();
             }
         }
         let has_enough_domains = counts.len() >= usize::try_from(rule.min_domains.unwrap_or(1)).unwrap_or(1);

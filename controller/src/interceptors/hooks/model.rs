@@ -89,6 +89,7 @@ impl HookPod {
             is_surged: self.is_surged,
             is_task: self.is_task,
             is_ungrouped_replica: self.is_ungrouped_replica,
+            peers: 0,
         }
     }
 }
