@@ -35,6 +35,10 @@ pub(crate) fn reported_nodes(maintenance: &NodeMaintenance) -> impl Iterator<Ite
 
 /// Whether the maintenance selects the node, and is in the stage `Cordon` or `Drain`.
 pub(crate) fn is_active_on(maintenance: &NodeMaintenance, node: &Node) -> bool {
-    matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain)
-        && MaintenanceNodes::of(maintenance).contains(node)
+    active_nodes(maintenance).is_some_and(|nodes| nodes.contains(node))
+}
+
+/// The nodes that the maintenance selects, if it is in the stage `Cordon` or `Drain`.
+pub(crate) fn active_nodes(maintenance: &NodeMaintenance) -> Option<MaintenanceNodes> {
+    matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain).then(|| MaintenanceNodes::of(maintenance))
 }

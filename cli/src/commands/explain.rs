@@ -3,6 +3,7 @@
 //! A *request* is an EvictionRequest, and a *maintenance* is a NodeMaintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::nodemaintenance::NodeMaintenance;
@@ -13,11 +14,13 @@ use drydock_drain::hints::BEFORE_RELEASE;
 use drydock_drain::history::WorkloadRef;
 use drydock_drain::plain_names;
 use drydock_drain::pod_fields;
+use drydock_drain::preflight::SelectorIndex;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::node_release::{Mark, release};
 use futures_util::TryFutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use serde::Serialize;
@@ -33,7 +36,7 @@ use crate::args::ExplainFlags;
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
-use crate::node_state::{is_active_on, reported_nodes};
+use crate::node_state::{active_nodes, is_active_on, reported_nodes};
 use crate::output::{counted, print, print_as};
 use crate::progress::DrainSnapshot;
 use crate::terminal::{Terminal, cut, note, wrap};
@@ -378,19 +381,7 @@ pub(super) async fn explain_pods(
 ) -> Result<ExplainOutput, Error> {
     let is_named = !pods.is_empty();
     nodes.extend(nodes_of(session, &pods).await?);
-    let mut by_node = BTreeMap::new();
-    for node in &nodes {
-        let selecting: Vec<_> = maintenances
-            .iter()
-            .filter(|one| is_active_on(one, node))
-            .collect();
-        by_node.insert(node.name_any(), (Some(node), selecting));
-    }
-    for name in unread {
-        let reports = |one: &&NodeMaintenance| reported_nodes(one).any(|node| *node == name);
-        let selecting = maintenances.iter().filter(reports).collect();
-        by_node.insert(name, (None, selecting));
-    }
+    let by_node = maintenances_by_node(&nodes, unread, maintenances);
     let names: Vec<String> = by_node.keys().cloned().collect();
     let mut on_nodes: Vec<Pod> = match pods_on(session, &names).await {
         Err(error) if is_named && error.is_forbidden() => Vec::new(),
@@ -401,8 +392,8 @@ pub(super) async fn explain_pods(
         pods.clone_from(&on_nodes);
     }
     let (requests, budgets) = tokio::try_join!(requests_of(session, &pods), budgets_of(session, &pods))?;
-    let unread = RelatedObjects::default();
-    let each = pods.iter().map(|pod| {
+    let (unread, budgets) = (RelatedObjects::default(), budgets_by_pod(&pods, &budgets));
+    let each = pods.iter().zip(&budgets).map(|(pod, budgets)| {
         let (request, node) = (
             requests.get(pod_fields::uid(pod)),
             by_node.get(pod_fields::node(pod)),
@@ -411,7 +402,7 @@ pub(super) async fn explain_pods(
             pod: Some(pod),
             request,
             node: node.and_then(|(node, _)| *node),
-            budgets: &budgets,
+            budgets,
             maintenances: node.map_or(&[], |(_, selecting)| selecting),
             related: &unread,
             controller_down: controller_down(controller, request, now),
@@ -446,6 +437,47 @@ pub(super) async fn explain_pods(
         other_drains: installation::other_drains(session, &nodes, now).await,
         ..ExplainOutput::default()
     })
+}
+
+/// By name, each node and its active maintenances. Of the `unread` nodes, only the maintenances' statuses tell.
+fn maintenances_by_node<'a>(
+    nodes: &'a [Node],
+    unread: impl IntoIterator<Item = String>,
+    maintenances: &'a [NodeMaintenance],
+) -> BTreeMap<String, (Option<&'a Node>, Vec<&'a NodeMaintenance>)> {
+    let active: Vec<_> = maintenances
+        .iter()
+        .filter_map(|one| Some((one, active_nodes(one)?)))
+        .collect();
+    let mut by_node = BTreeMap::new();
+    for node in nodes {
+        let selecting = active.iter().filter(|(_, selected)| selected.contains(node));
+        by_node.insert(
+            node.name_any(),
+            (Some(node), selecting.map(|(one, _)| *one).collect()),
+        );
+    }
+    for name in unread {
+        let reports = |one: &&NodeMaintenance| reported_nodes(one).any(|node| *node == name);
+        let selecting = maintenances.iter().filter(reports).collect();
+        by_node.insert(name, (None, selecting));
+    }
+    by_node
+}
+
+/// For each pod, the PDBs that may select it. Pods with the same PDBs share a list.
+fn budgets_by_pod(pods: &[Pod], all: &[PodDisruptionBudget]) -> Vec<Arc<[PodDisruptionBudget]>> {
+    let (index, mut lists) = (SelectorIndex::of_budgets(all), BTreeMap::new());
+    let copies = |positions: &Vec<usize>| {
+        positions
+            .iter()
+            .filter_map(|one| all.get(*one))
+            .cloned()
+            .collect()
+    };
+    let each = pods.iter().map(|pod| index.candidates(&pod.metadata));
+    each.map(|positions| Arc::clone(lists.entry(positions).or_insert_with_key(copies)))
+        .collect()
 }
 
 /// Reads the nodes of these pods. Nodes that the user may not read are silently omitted.

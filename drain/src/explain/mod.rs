@@ -69,7 +69,7 @@ pub struct Facts<'a> {
     pub request: Option<&'a EvictionRequest>,
     /// The pod's node.
     pub node: Option<&'a Node>,
-    /// The PDBs of the pod's namespace, and possibly of other namespaces.
+    /// The PDBs that select the pod, and possibly others.
     pub budgets: &'a [PodDisruptionBudget],
     /// The maintenances that select the pod's node.
     pub maintenances: &'a [&'a NodeMaintenance],

@@ -172,7 +172,7 @@ pub enum Exemption {
 pub struct DrainRules {
     /// The entries of the drain plan, in the order in which they are drained.
     pub entries: Vec<PlanEntry>,
-    /// The spec.
+    /// The spec. Its node selector may be left out.
     pub spec: NodeMaintenanceSpec,
     /// Whether the controller keeps evicted DaemonSet pods off the node with a [scheduling gate](crate::scheduling_gate).
     pub has_gate: bool,
@@ -192,7 +192,20 @@ impl DrainRules {
     /// The rules of a spec that may not have been stored yet. Adds the missing default plan entries, as drydock-apiserver would.
     #[must_use]
     pub fn of(spec: &NodeMaintenanceSpec) -> Self {
-        let mut spec = spec.clone();
+        // Leave out the node selector, which no rule reads, and which may name thousands of nodes.
+        let mut spec = NodeMaintenanceSpec {
+            node_selector: None,
+            stage: spec.stage.clone(),
+            drain_plan: spec.drain_plan.clone(),
+            reason: spec.reason.clone(),
+            pod_selector: spec.pod_selector.clone(),
+            daemon_set_pods: spec.daemon_set_pods.clone(),
+            unmanaged_pods: spec.unmanaged_pods.clone(),
+            empty_dir_pods: spec.empty_dir_pods.clone(),
+            escalation: spec.escalation.clone(),
+            load_balancers: spec.load_balancers.clone(),
+            ..*spec
+        };
         for pod_type in PodType::KNOWN {
             for pod_priority in DEFAULT_PLAN_PRIORITIES {
                 let entry = DrainPlanEntry {
