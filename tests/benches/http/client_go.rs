@@ -1,4 +1,4 @@
-//! What a controller in Go gets: the rows of `user` for single objects, sent by client-go, with the chart's FlowSchema and without.
+//! What a controller in Go gets: the rows of `user` for single objects, sent by client-go, with the chart's `FlowSchema` and without.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -25,8 +25,8 @@ struct Program {
 impl Bench<'_> {
     pub(crate) async fn client_go(&self, report: &mut Report) -> Result<()> {
         let plane = self.drydock.control_plane();
-        let mut build = Command::new(Path::new(REPOSITORY).join("tests/clients/go/build.sh"));
-        let built = build.arg("load").stderr(Stdio::inherit()).output().await?;
+        let mut script = Command::new(Path::new(REPOSITORY).join("tests/clients/go/build.sh"));
+        let built = script.arg("load").stderr(Stdio::inherit()).output().await?;
         ensure!(built.status.success(), "the client in Go was not built");
         let program = Program {
             path: String::from_utf8(built.stdout)?.trim_end().into(),
