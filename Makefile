@@ -354,14 +354,14 @@ fuzz: tools ## Fuzzes every parser of untrusted input for FUZZ_SECONDS each
 			-artifact_prefix="$(CACHE)/test-logs/fuzz/$$target-" "$(CACHE)/fuzz/corpus/$$target" "tests/fuzz/corpus/$$target" || failed+=" $$target"; \
 	done; [ -z "$$failed" ] || { echo "fuzz: failed:$$failed; the inputs are in $(CACHE)/test-logs/fuzz" >&2; exit 1; }
 
-# With DRYDOCK_BIN_DIR, bench-server and bench-drain measure the programs in that directory, and PROFILE applies only to the benchmark.
+# With DRYDOCK_BIN_DIR, bench-server, bench-drain and bench-growth measure the programs in that directory, and PROFILE applies only to the benchmark.
 BENCH_PROGRAMS := $(if $(DRYDOCK_BIN_DIR),tools,build)
 BENCH := DRYDOCK_BIN_DIR="$(abspath $(or $(DRYDOCK_BIN_DIR),bin))" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
 	$(CARGO) bench --locked --workspace --profile $(PROFILE)
 
 .NOTPARALLEL:
 .PHONY: bench
-bench: bench-server bench-drain bench-limits bench-traffic ## Runs the four benchmarks below
+bench: bench-server bench-drain bench-growth bench-limits bench-traffic ## Runs the five benchmarks below
 
 .PHONY: bench-server
 bench-server: $(BENCH_PROGRAMS) cluster-binaries peer-binaries ## Measures the API server; options in tests/benches/http/main.rs
@@ -370,6 +370,10 @@ bench-server: $(BENCH_PROGRAMS) cluster-binaries peer-binaries ## Measures the A
 .PHONY: bench-drain
 bench-drain: $(BENCH_PROGRAMS) cluster-binaries ## Measures drains of kwok nodes; options in tests/benches/drain/main.rs
 	@$(BENCH) --bench drain
+
+.PHONY: bench-growth
+bench-growth: $(BENCH_PROGRAMS) cluster-binaries ## Measures how each command, controller and verb grows with its input, or the rows that match ONLY
+	@DRYDOCK_DRAIN=growth DRYDOCK_GROWTH="$(ONLY)" $(BENCH) --bench drain
 
 .PHONY: bench-limits
 bench-limits: PROGRAMS += drydock-limits

@@ -14,7 +14,6 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::calls::{Endpoint, PATIENCE, count};
-use super::check_growth;
 use super::drains::workload;
 use super::settings::Settings;
 use super::usage::{FLAT, run_measured};
@@ -138,7 +137,6 @@ pub(crate) async fn measure(settings: &Settings, report: &mut Report) -> Result<
     let plane = ControlPlane::start(Options::default()).await?;
     let host = Endpoint::new(plane.client_of(plane.apiserver_address(), Protocol::Http2)?);
     let (kubectl, plugin) = (plane.admin(), own_binaries().await?.join("kubectl-drydock"));
-    check_growth::measure(&plugin, &kubectl.home.join("generated.json"), report).await?;
     let tenth = (
         (settings.nodes / 10).max(3),
         (settings.pods / PODS_PER_NAMESPACE / 10).max(1),

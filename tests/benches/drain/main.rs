@@ -21,11 +21,12 @@
 //! | `moves` | pod moves and time of a rollout, compared with a loop of `kubectl drain` |
 //! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //! | `quorums` | a rollout of 100 nodes with quorums on local volumes, compared with its lower bound |
-//! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster; its growth in generated dumps |
+//! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster |
 //! | `remote` | over 150 ms and 10 Mbit/s: the round trips of `check`, `doctor` and `drain`, and the time and bytes of `check`, compared with `kubectl get pods`; on loopback, `check` compared with an older plugin |
 //! | `doctor` | the time of `doctor`, with and without its rehearsal of surges |
 //! | `large-plugin` | memory of `drain`, `preflight` and `check` in generated clusters of 500 and 5,000 nodes |
 //! | `large-controller` | the controller's start and memory in those, and reviews of pods with and without placement rules |
+//! | `growth` | only if named, as by `make bench-growth`: how every command, controller and verb grows with ten times the input |
 //!
 //! ```text
 //! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
@@ -47,6 +48,9 @@
 //! DRYDOCK_DRAIN_OLD_PLUGIN=/PATH   an older kubectl-drydock; without one, `remote` leaves the comparison on loopback out
 //! DRYDOCK_DRAIN_LOOPBACK_PODS=10000   the pods of that comparison
 //! DRYDOCK_DRAIN_NAMESPACES=100     the namespaces for `doctor`, at most 100
+//! DRYDOCK_GROWTH=dump:,explain     only the rows of `growth` whose names contain one of these, with the rest of their scenes
+//! DRYDOCK_GROWTH_SEED=1            draws the shapes of its workloads
+//! DRYDOCK_GROWTH_PERCENT=100       scales all its sizes
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
@@ -59,9 +63,9 @@ mod balance;
 mod bridge;
 mod calls;
 mod check;
-mod check_growth;
 mod doctor;
 mod drains;
+mod growth;
 mod herd;
 mod history;
 mod hooks;
@@ -122,6 +126,9 @@ async fn run(settings: &Settings) -> Result<()> {
 }
 
 async fn measure(settings: &Settings, report: &mut Report) -> Result<()> {
+    if settings.wants("growth") {
+        Box::pin(growth::measure(settings, report)).await?;
+    }
     // The plugin reads the whole cluster, so these get clusters that no other scenario has used.
     if settings.wants("remote") {
         Box::pin(on_new_cluster(settings, async |bench| {
@@ -139,7 +146,7 @@ async fn measure(settings: &Settings, report: &mut Report) -> Result<()> {
         }))
         .await?;
     }
-    if settings.wants_other_than(&["remote", "doctor"]) {
+    if settings.wants_other_than(&["growth", "remote", "doctor"]) {
         Box::pin(on_new_cluster(settings, async |bench| bench.run(report).await)).await?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 20] = [
+const SCENARIOS: [&str; 21] = [
     "small",
     "bridge",
     "upgrade",
@@ -30,6 +30,7 @@ const SCENARIOS: [&str; 20] = [
     "doctor",
     "large-plugin",
     "large-controller",
+    "growth",
 ];
 /// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
 const ROLLOUTS: &str = "100/10,1000/100,1000/10";
@@ -111,9 +112,10 @@ impl Settings {
         })
     }
 
-    /// Whether a scenario was selected; without a selection all are.
+    /// Whether a scenario was selected; without a selection all are but `growth`, which has a target of its own.
     pub(crate) fn wants(&self, scenario: &str) -> bool {
-        self.scenarios.is_empty() || self.scenarios.iter().any(|chosen| chosen == scenario)
+        (self.scenarios.is_empty() && scenario != "growth")
+            || self.scenarios.iter().any(|chosen| chosen == scenario)
     }
 
     /// Whether a scenario other than these was selected.

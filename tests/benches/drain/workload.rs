@@ -108,6 +108,11 @@ impl Bench<'_> {
             Call::post("/api/v1/nodes", json!(node).to_string().into())
         };
         send_all(&self.host, size, create, |_, _| Ok(())).await?;
+        self.pool_is_ready(pool).await
+    }
+
+    /// Waits until the nodes with this label `pool` take pods.
+    pub(crate) async fn pool_is_ready(&self, pool: &str) -> Result<()> {
         eventually("all nodes to be ready", PATIENCE, async || {
             let nodes = get(&self.host, &format!("/api/v1/nodes?labelSelector=pool%3D{pool}")).await?;
             let nodes = nodes.get("items").and_then(Value::as_array).context("a list")?;

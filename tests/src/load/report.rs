@@ -30,6 +30,14 @@ impl Report {
 
     /// Adds a row, and prints it at once, since a run takes minutes.
     pub fn row(&mut self, what: &str, goal: Goal, measured: f64, beside: &[String]) {
+        self.add(what, goal, measured, beside);
+        if let Some(row) = self.rows.last() {
+            println!("{row}");
+        }
+    }
+
+    /// Adds a row without printing it.
+    pub fn add(&mut self, what: &str, goal: Goal, measured: f64, beside: &[String]) {
         let row = Row {
             what: what.to_owned(),
             goal: goal.to_string(),
@@ -37,7 +45,6 @@ impl Report {
             verdict: goal.verdict(measured),
             beside: beside.join("; "),
         };
-        println!("{row}");
         self.rows.push(row);
     }
 }
