@@ -6,34 +6,66 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::surge::Constraints;
+use drydock_client::nodemaintenance::NodeSelector;
+use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::batch::v1::JobSpec;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, Pod};
 use kube::ResourceExt as _;
+use serde_json::json;
+
+use crate::api::typed;
 
 /// The maximum number of nodes that a warning names.
 const MOST_NODES: usize = 5;
 
+/// What the Job's pod requires of its node, compiled and described once for all nodes. Taints do not count, since a rollout's Job
+/// tolerates them all.
+struct NodeRules<'a> {
+    labels: Option<(&'a BTreeMap<String, String>, String)>,
+    affinity: Option<(NodeMatcher, String)>,
+}
+
+impl<'a> NodeRules<'a> {
+    fn of(job: &'a JobSpec) -> Self {
+        let pod = job.template.spec.as_ref();
+        let labels = pod.and_then(|pod| pod.node_selector.as_ref()).map(|labels| {
+            let pairs: Vec<_> = labels
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect();
+            (labels, format!("nodeSelector {}", pairs.join(",")))
+        });
+        let affinity = pod.and_then(|pod| pod.affinity.as_ref()?.node_affinity.as_ref());
+        let required =
+            affinity.and_then(|one| one.required_during_scheduling_ignored_during_execution.as_ref());
+        let affinity = required.map(|required| {
+            // Both types have the same JSON. An invalid selector matches no node.
+            let selector = typed::<NodeSelector>(json!(required)).ok();
+            let matcher = selector.and_then(|selector| NodeMatcher::try_from(&selector).ok());
+            let terms: Vec<_> = required.node_selector_terms.iter().map(describe).collect();
+            let text = format!("required node affinity ({})", terms.join(", or "));
+            (matcher.unwrap_or_default(), text)
+        });
+        Self { labels, affinity }
+    }
+
+    /// The description of the first rule that the node does not match.
+    fn unmatched(&self, node: &Node) -> Option<&str> {
+        let label = |key: &str| node.labels().get(key).map(String::as_str);
+        if let Some((labels, text)) = &self.labels
+            && labels.iter().any(|(key, value)| label(key) != Some(value))
+        {
+            return Some(text);
+        }
+        let (matcher, text) = self.affinity.as_ref()?;
+        (!matcher.matches(&node.name_any(), label)).then_some(text)
+    }
+}
+
 /// Describes the node selector or affinity of the Job's pod that the node does not match, such as `nodeSelector disk=ssd`. `None`
 /// if the node matches.
 pub(crate) fn unmatched(job: &JobSpec, node: &Node) -> Option<String> {
-    let pod = job.template.spec.as_ref()?;
-    let selector = || pod.node_selector.iter().flatten();
-    if selector().any(|(key, value)| node.labels().get(key) != Some(value)) {
-        let labels: Vec<_> = selector().map(|(key, value)| format!("{key}={value}")).collect();
-        return Some(format!("nodeSelector {}", labels.join(",")));
-    }
-    let affinity = pod.affinity.as_ref()?.node_affinity.as_ref()?;
-    let required = affinity
-        .required_during_scheduling_ignored_during_execution
-        .as_ref()?;
-    // `allow_any` treats the taints of the nodes in its second argument as tolerated. Pass the node there too, since a rollout's
-    // Job tolerates all taints.
-    if Constraints::of(pod).allow_any([node], [node]) {
-        return None;
-    }
-    let terms: Vec<_> = required.node_selector_terms.iter().map(describe).collect();
-    Some(format!("required node affinity ({})", terms.join(", or ")))
+    NodeRules::of(job).unmatched(node).map(str::to_owned)
 }
 
 fn describe(term: &NodeSelectorTerm) -> String {
@@ -57,13 +89,13 @@ pub(crate) fn passed_node_affinity(pod: &Pod) -> bool {
 
 /// One warning for each node selector or affinity that some of the nodes do not match.
 pub(crate) fn warnings(job: &JobSpec, nodes: &[&Node]) -> Vec<String> {
-    let mut by_rule = BTreeMap::<_, Vec<_>>::new();
+    let (rules, mut by_rule) = (NodeRules::of(job), BTreeMap::<_, Vec<_>>::new());
     for node in nodes {
-        if let Some(rule) = unmatched(job, node) {
+        if let Some(rule) = rules.unmatched(node) {
             by_rule.entry(rule).or_default().push(node.name_any());
         }
     }
-    let warning = |(rule, mut names): (String, Vec<String>)| {
+    let warning = |(rule, mut names): (&str, Vec<String>)| {
         if let more @ 1.. = names.len().saturating_sub(MOST_NODES) {
             names.truncate(MOST_NODES);
             names.push(format!("and {more} more"));
@@ -78,10 +110,7 @@ pub(crate) fn warnings(job: &JobSpec, nodes: &[&Node]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::api::typed;
 
     #[test]
     fn only_the_selector_and_the_required_affinity_keep_the_job_off_a_node() {

@@ -1,7 +1,7 @@
 //! Node selectors of core/v1. A node is selected when any term matches it. A term matches when all its requirements on
 //! labels and on `metadata.name` are satisfied; an empty term matches nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 
@@ -18,31 +18,46 @@ const NAME_FIELD: &str = "metadata.name";
 pub struct NodeMatcher {
     /// The terms that only name a node: a selector that lists its nodes has one for each.
     listed: BTreeSet<String>,
+    /// By the label's key: the values of the terms that only list values of that label, such as a host name each.
+    labeled: BTreeMap<String, BTreeSet<String>>,
     terms: Vec<Term>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Term {
     labels: Selector,
-    names: Vec<NameRequirement>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct NameRequirement {
-    name: String,
-    equal: bool,
+    /// The node's name must be each of these.
+    names: BTreeSet<String>,
+    /// The node's name must be none of these.
+    other_names: BTreeSet<String>,
 }
 
 impl NodeMatcher {
     /// Whether the node is selected; `label` returns the value of a label.
     pub fn matches<'a>(&self, name: &str, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let mut labeled = self.labeled.iter();
         self.listed.contains(name)
+            || labeled.any(|(key, values)| label(key).is_some_and(|value| values.contains(value)))
             || self.terms.iter().any(|term| {
-                term.names
-                    .iter()
-                    .all(|required| (required.name == name) == required.equal)
+                term.names.iter().all(|required| required == name)
+                    && !term.other_names.contains(name)
                     && term.labels.matches(&label)
             })
+    }
+
+    fn add(&mut self, term: Term) {
+        match (
+            term.labels.requirements(),
+            term.names.len(),
+            term.other_names.len(),
+        ) {
+            ([], 1, 0) => self.listed.extend(term.names),
+            ([only], 0, 0) if only.operator() == Operator::In => {
+                let values = self.labeled.entry(only.key().to_owned()).or_default();
+                values.extend(only.values().iter().cloned());
+            }
+            _ => self.terms.push(term),
+        }
     }
 }
 
@@ -52,8 +67,7 @@ impl TryFrom<&NodeSelector> for NodeMatcher {
     /// Fails with the errors of [`validate_node_selector`], except that a selector without terms is accepted.
     fn try_from(selector: &NodeSelector) -> Result<Self, ErrorList> {
         let path = FieldPath::new("nodeSelectorTerms");
-        let mut listed = BTreeSet::new();
-        let mut terms = Vec::new();
+        let mut matcher = Self::default();
         let mut errors = ErrorList::new();
         for (index, term) in selector.node_selector_terms.iter().enumerate() {
             let term_errors = validate_term(term, &path.index(index));
@@ -61,18 +75,13 @@ impl TryFrom<&NodeSelector> for NodeMatcher {
                 errors.extend(term_errors);
             } else if !term.match_expressions.is_empty() || !term.match_fields.is_empty() {
                 match Term::try_from(term) {
-                    Ok(term) => match term.names.as_slice() {
-                        [only] if only.equal && term.labels.is_everything() => {
-                            listed.insert(only.name.clone());
-                        }
-                        _ => terms.push(term),
-                    },
+                    Ok(term) => matcher.add(term),
                     Err(term_errors) => errors.extend(term_errors),
                 }
             }
         }
         if errors.is_empty() {
-            Ok(Self { listed, terms })
+            Ok(matcher)
         } else {
             Err(errors)
         }
@@ -92,16 +101,15 @@ impl TryFrom<&NodeSelectorTerm> for Term {
                 requirement.values.clone(),
             ))
         });
-        let names = term.match_fields.iter().flat_map(|requirement| {
-            let equal = requirement.operator == "In";
-            requirement.values.iter().map(move |name| NameRequirement {
-                name: name.clone(),
-                equal,
-            })
-        });
+        let names = |is_in: bool| {
+            let fields = term.match_fields.iter();
+            let fields = fields.filter(|field| (field.operator == "In") == is_in);
+            fields.flat_map(|field| field.values.iter().cloned()).collect()
+        };
         Ok(Self {
             labels: labels.collect::<Result<_, _>>()?,
-            names: names.collect(),
+            names: names(true),
+            other_names: names(false),
         })
     }
 }
