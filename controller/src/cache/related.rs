@@ -19,14 +19,14 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::healthy_pods::{self, HealthyPods};
-use super::hooks::job_of;
+use super::hooks::{job_of, may_match};
 use super::node_groups::is_schedulable;
 use super::pod::Pod;
 use super::stores::Stores;
 use crate::runtime::store_index::{Indexed, Term};
 
-/// The index key of a PDB or hook whose selector has no `matchLabels` entry and no `In` expression with values. Such a selector
-/// is checked against every pod of its namespace.
+/// The index key of a PDB or hook whose selector cannot be indexed by a label. Such a selector is checked against every pod of its
+/// namespace.
 const ANY_LABELS: Term<'static> = Term::Class("unlabeled");
 /// The index key of a hook with `spec.group.last`, which selects the pods to evict last.
 const RANKING_HOOK: Term<'static> = Term::Class("ranks");
@@ -61,16 +61,19 @@ fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Te
         .chain(labels.map(|(key, value)| vec![Term::Label(key, value)]))
 }
 
-/// Indexes a selector under just one of its requirements. That is enough, since a selected pod meets every requirement.
-fn selector_index_keys(selector: Option<&LabelSelector>, add: &mut dyn FnMut(Term<'_>)) {
-    let terms = requirements(selector).last().unwrap_or_else(|| vec![ANY_LABELS]);
-    terms.into_iter().for_each(add);
+fn or_any_labels(mut requirements: Vec<Vec<Term<'_>>>) -> Vec<Vec<Term<'_>>> {
+    if requirements.is_empty() {
+        requirements.push(vec![ANY_LABELS]);
+    }
+    requirements
 }
 
 /// The index keys of the selectors that may select any of these pods.
 fn index_keys_of<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Vec<Term<'a>> {
     let labels = pods.into_iter().flat_map(Pod::labels);
-    let labels: BTreeSet<_> = labels.map(|(key, value)| Term::Label(key, value)).collect();
+    let labels: BTreeSet<_> = labels
+        .flat_map(|(key, value)| [Term::Label(key, value), Term::LabelKey(key)])
+        .collect();
     labels.into_iter().chain([ANY_LABELS]).collect()
 }
 
@@ -127,16 +130,24 @@ impl Indexed for Node {
 
 impl Indexed for PodDisruptionBudget {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
-        selector_index_keys(self.spec.as_ref().and_then(|spec| spec.selector.as_ref()), add);
         if is_controller_budget(self) {
             add(Term::Everywhere(CONTROLLER));
         }
+    }
+
+    fn alternatives(&self) -> Vec<Vec<Term<'_>>> {
+        let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let expressions = selector
+            .into_iter()
+            .flat_map(|one| one.match_expressions.iter().flatten());
+        let keys = expressions.filter(|one| one.operator == "Exists");
+        let keys = keys.map(|one| vec![Term::LabelKey(&one.key)]);
+        or_any_labels(requirements(selector).chain(keys).collect())
     }
 }
 
 impl Indexed for EvictionHook {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
-        selector_index_keys(self.spec.pod_selector.as_ref(), add);
         add(Term::Label(NAME_LABEL, hooks::name(self)));
         for slot in slots(self) {
             add(Term::Pod(&slot.uid));
@@ -145,6 +156,19 @@ impl Indexed for EvictionHook {
         if EvictionRanking::includes(self) {
             add(RANKING_HOOK);
         }
+    }
+
+    /// Prefers `matchLabels`, since an invalid hook applies to every pod that has those.
+    fn alternatives(&self) -> Vec<Vec<Term<'_>>> {
+        let selector = self.spec.pod_selector.as_ref();
+        let labels = selector
+            .into_iter()
+            .flat_map(|one| one.match_labels.iter().flatten());
+        let mut lists: Vec<_> = labels.map(|(key, value)| vec![Term::Label(key, value)]).collect();
+        if lists.is_empty() {
+            lists.extend(requirements(selector).last());
+        }
+        or_any_labels(lists)
     }
 }
 
@@ -364,7 +388,19 @@ impl Stores {
         );
         terms.push(Term::Pod(pod.uid()));
         terms.extend(owner.iter().map(|owner| Term::Owner(&owner.uid)));
-        self.hooks.find(pod.namespace(), &terms)
+        let mut found = self.hooks.find(pod.namespace(), &terms);
+        found.retain(|hook| {
+            let is_selected_or_named = |pod: &&Pod| {
+                may_match(hook.spec.pod_selector.as_ref(), pod.labels())
+                    || pod.labels().get(NAME_LABEL) == hook.metadata.name.as_ref()
+            };
+            let is_owner = |uid: &String| owner.iter().any(|owner| owner.uid == *uid);
+            states.iter().any(is_selected_or_named)
+                || slots(hook)
+                    .iter()
+                    .any(|slot| slot.uid == pod.uid() || is_owner(&slot.owner_uid))
+        });
+        found
     }
 
     /// The hooks in which the pod has a slot.
@@ -419,6 +455,39 @@ mod tests {
                 stores.hooks_concerning(&[&web]).len(),
             ];
             assert_eq!(found, [usize::from(is_met); 3], "{namespace}: {selector}");
+        }
+    }
+
+    #[test]
+    fn a_pod_finds_few_of_the_selectors_that_share_some_of_its_labels() {
+        let labels = |app: usize| json!({"all": "yes", "app": app.to_string(), format!("is-{app}"): "", "tier": "web"});
+        let exists = |app| json!({"matchExpressions": [{"key": format!("is-{app}"), "operator": "Exists"}]});
+        let stores = empty_stores();
+        for app in 0..100 {
+            let metadata = |name| json!({"namespace": "shop", "name": format!("{name}-{app}")});
+            let selector = json!({"matchLabels": {"all": "yes", "app": app.to_string(), "tier": "web"}});
+            stores.hooks.put(typed(
+                json!({"metadata": metadata("hook"), "spec": {"podSelector": selector}}),
+            ));
+            for (name, selector) in [("labels", selector), ("exists", exists(app))] {
+                stores.budgets.put(typed(
+                    json!({"metadata": metadata(name), "spec": {"selector": selector}}),
+                ));
+            }
+        }
+        for app in 0..100 {
+            let pod = pod(&json!({"metadata": {"labels": labels(app)}}));
+            let terms = index_keys_of([&pod]);
+            assert!(stores.budgets.count("shop", &terms) <= 4 && stores.hooks.count("shop", &terms) <= 3);
+            assert_eq!(
+                (
+                    stores.budgets_of(&pod).len(),
+                    stores.hooks_concerning(&[&pod]).len()
+                ),
+                (2, 1)
+            );
+            stores.budgets.delete("shop", &format!("labels-{app}"));
+            assert_eq!(stores.budgets_of(&pod).len(), 1);
         }
     }
 

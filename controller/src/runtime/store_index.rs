@@ -18,6 +18,8 @@ use crate::runtime::sync::lock;
 pub enum Term<'a> {
     /// A label and its value.
     Label(&'a str, &'a str),
+    /// A label with any value.
+    LabelKey(&'a str),
     /// The UID of an owner.
     Owner(&'a str),
     /// The UID of a pod that the object refers to.
@@ -37,9 +39,17 @@ pub enum Term<'a> {
 pub trait Indexed: Resource + 'static {
     /// Calls `add` with each index key of the object.
     fn terms(&self, add: &mut dyn FnMut(Term<'_>));
+
+    /// Further lists of index keys, any one of which is enough to find the object, such as the requirements of its selector. The
+    /// index uses the list that the fewest objects have so far. So a label that all selectors of a namespace share, such as the
+    /// name of a release, does not make each lookup find them all. Callers must filter what they find, since the choice varies.
+    fn alternatives(&self) -> Vec<Vec<Term<'_>>> {
+        Vec::new()
+    }
 }
 
 type IndexFn<K> = fn(&K, &mut dyn FnMut(Term<'_>));
+type AlternativesFn<K> = fn(&K) -> Vec<Vec<Term<'_>>>;
 
 /// One store's index, which is built on first use. Also holds the store's *views*: cached results that are computed from many
 /// objects, and must be updated whenever the index is.
@@ -63,6 +73,7 @@ impl<K> Default for LazyIndex<K> {
 #[derive(Debug)]
 pub(super) struct Index<K> {
     terms: IndexFn<K>,
+    alternatives: AlternativesFn<K>,
     hasher: RandomState,
     /// The objects. The outer map's key is the hash of an index key, and the inner map's key is the hash of an object's namespace
     /// and name.
@@ -106,6 +117,7 @@ impl<K: Resource + 'static> LazyIndex<K> {
         read(lock(&self.built).get_or_insert_with(|| {
             let mut index = Index {
                 terms: K::terms,
+                alternatives: K::alternatives,
                 hasher: RandomState::new(),
                 entries: HashMap::new(),
             };
@@ -146,16 +158,19 @@ impl<K: Resource> Index<K> {
         self.hasher.hash_one((scope, term))
     }
 
-    /// The hash of the object's namespace and name, and the hashes of its index keys.
-    fn keys(&self, object: &K) -> (u64, Vec<u64>) {
+    /// The hash of the object's namespace and name, and the hashes of its index keys and of `chosen`.
+    fn keys(&self, object: &K, chosen: &[Term<'_>]) -> (u64, Vec<u64>) {
         let namespace = object.meta().namespace.as_deref().unwrap_or_default();
-        let mut keys = Vec::new();
+        let mut keys: Vec<_> = chosen.iter().map(|term| self.key(namespace, *term)).collect();
         (self.terms)(object, &mut |term| keys.push(self.key(namespace, term)));
         (self.hasher.hash_one((namespace, &object.meta().name)), keys)
     }
 
     fn insert(&mut self, object: &Arc<K>) {
-        let (id, keys) = self.keys(object);
+        let namespace = object.meta().namespace.as_deref().unwrap_or_default();
+        let alternatives = (self.alternatives)(object).into_iter();
+        let rarest = alternatives.min_by_key(|terms| self.count(namespace, terms));
+        let (id, keys) = self.keys(object, &rarest.unwrap_or_default());
         for key in keys {
             self.entries
                 .entry(key)
@@ -165,7 +180,7 @@ impl<K: Resource> Index<K> {
     }
 
     fn remove(&mut self, object: &K) {
-        let (id, keys) = self.keys(object);
+        let (id, keys) = self.keys(object, &(self.alternatives)(object).concat());
         for key in keys {
             if let Some(objects) = self.entries.get_mut(&key) {
                 objects.remove(&id);

@@ -44,12 +44,14 @@ const REASON: &str = "EvictionPending";
 const MAX_UNREADY_WRITES: u8 = 3;
 
 impl Indexed for Service {
-    /// Indexes a Service by one label of its selector. That is enough, since each of its pods has every label of the selector.
-    fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
-        let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        if let Some((key, value)) = selector.and_then(BTreeMap::last_key_value) {
-            add(Term::Label(key, value));
-        }
+    fn terms(&self, _: &mut dyn FnMut(Term<'_>)) {}
+
+    /// One label of the selector is enough, since each of the Service's pods has them all.
+    fn alternatives(&self) -> Vec<Vec<Term<'_>>> {
+        let selector = self.spec.iter().flat_map(|spec| spec.selector.iter().flatten());
+        selector
+            .map(|(key, value)| vec![Term::Label(key, value)])
+            .collect()
     }
 }
 
