@@ -25,6 +25,7 @@ pub mod register;
 pub mod replacement;
 pub mod request_facts;
 mod rollout_jobs;
+mod selection;
 pub mod shared;
 mod skipped_nodes;
 pub mod successor;
@@ -215,10 +216,13 @@ pub fn add_handlers(
     informers.nodes.add_handler({
         let (queue, maintenances) = (Arc::clone(queue), stores.maintenances.clone());
         move |change: &Change<Node>| {
-            let is_under_maintenance = change
-                .states()
-                .any(|node| node_state::is_under_maintenance(node) || is_excluded(node));
-            if !is_unchanged(change) && (is_under_maintenance || !maintenances.is_empty()) {
+            let matters = |node: &Arc<Node>| {
+                node_state::is_under_maintenance(node)
+                    || is_excluded(node)
+                    || selection::concerns_any(&maintenances, node)
+                    || (!maintenances.is_empty() && nodes::may_need_cleanup(node))
+            };
+            if !is_unchanged(change) && change.states().any(matters) {
                 queue.add(());
             }
         }

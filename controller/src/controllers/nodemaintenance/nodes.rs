@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::nodes::AUTOSCALER_TAINT;
 use drydock_machinery::node_release::{exclusion_changes, is_excluded, released_from};
 use k8s_openapi::api::core::v1::Node;
@@ -32,14 +31,39 @@ pub(super) fn position(nodes: &[NodeFacts], name: &str) -> Option<usize> {
     nodes.binary_search_by(|node| node.name.as_str().cmp(name)).ok()
 }
 
+/// What an update of [`SortedNodes`] means for lists of selected nodes.
+#[derive(Debug)]
+pub(super) struct NodeChanges {
+    /// By its former index: the index of each node that still exists and has the same labels.
+    pub(super) kept: Vec<Option<usize>>,
+    /// The ascending indexes of the other nodes, which are new or relabeled.
+    pub(super) unmatched: Vec<usize>,
+}
+
+impl NodeChanges {
+    /// Both lists must be sorted by name.
+    fn between(before: &[Arc<Node>], after: &[Arc<Node>]) -> Self {
+        let (mut kept, mut unmatched) = (vec![None; before.len()], Vec::new());
+        let mut before = before.iter().zip(&mut kept).peekable();
+        for (index, new) in after.iter().enumerate() {
+            let name = &new.metadata.name;
+            while before.next_if(|(old, _)| old.metadata.name < *name).is_some() {}
+            match before.next_if(|(old, _)| old.metadata.name == *name) {
+                Some((old, kept)) if Arc::ptr_eq(old, new) || old.labels() == new.labels() => {
+                    *kept = Some(index);
+                }
+                _ => unmatched.push(index),
+            }
+        }
+        Self { kept, unmatched }
+    }
+}
+
 impl SortedNodes {
-    /// Replaces the nodes with the store's current list. Returns the indexes of the nodes whose labels have changed.
-    ///
-    /// Returns `None` if the list had to be rebuilt, as when a node was added or removed. Earlier indexes are then invalid.
-    pub(super) fn update(&mut self, listed: Vec<Arc<Node>>) -> Option<Vec<usize>> {
-        let before = std::mem::replace(&mut self.listed, listed);
-        let relabeled = self.update_in_place(&before);
-        if relabeled.is_none() {
+    /// Replaces the nodes with the store's current list.
+    pub(super) fn update(&mut self, listed: Vec<Arc<Node>>) -> NodeChanges {
+        let (sorted, before) = (self.objects.clone(), std::mem::replace(&mut self.listed, listed));
+        if self.update_in_place(&before).is_none() {
             let pointers = self.objects.iter().map(Arc::as_ptr);
             let mut known: HashMap<_, _> = pointers.zip(std::mem::take(&mut self.facts)).collect();
             let mut objects = self.listed.clone();
@@ -48,43 +72,37 @@ impl SortedNodes {
             self.facts = objects.iter().map(facts).collect();
             self.objects = objects;
         }
-        relabeled
+        NodeChanges::between(&sorted, &self.objects)
     }
 
-    fn update_in_place(&mut self, before: &[Arc<Node>]) -> Option<Vec<usize>> {
+    /// `None` if the list has to be rebuilt, because a node was added or removed.
+    fn update_in_place(&mut self, before: &[Arc<Node>]) -> Option<()> {
         if before.len() != self.listed.len() {
             return None;
         }
-        let mut relabeled = Vec::new();
         let pairs = self.listed.iter().zip(before);
         for (new, _) in pairs.filter(|(new, old)| !Arc::ptr_eq(new, old)) {
             let index = position(&self.facts, new.metadata.name.as_deref().unwrap_or_default())?;
-            let old = std::mem::replace(self.objects.get_mut(index)?, Arc::clone(new));
+            *self.objects.get_mut(index)? = Arc::clone(new);
             *self.facts.get_mut(index)? = facts_of(new);
-            relabeled.extend((old.metadata.labels != new.metadata.labels).then_some(index));
         }
-        Some(relabeled)
+        Some(())
     }
+}
 
-    /// Tests the nodes at `indexes` against `matcher`. Adds the indexes that match to `selected`, and removes those that do not.
-    /// `selected` stays in ascending order.
-    pub(super) fn select(
-        &self,
-        matcher: &MaintenanceNodes,
-        indexes: impl IntoIterator<Item = usize>,
-        selected: &mut Vec<usize>,
-    ) {
-        for index in indexes {
-            let Some(node) = self.objects.get(index) else {
-                continue;
-            };
-            match (selected.binary_search(&index), matcher.matches(node)) {
-                (Err(at), true) => selected.insert(at, index),
-                (Ok(at), false) => drop(selected.remove(at)),
-                _ => {}
-            }
-        }
-    }
+/// Whether the node still has an annotation, taint or label that a maintenance has written.
+pub(super) fn has_maintenance_leftovers(node: &NodeFacts) -> bool {
+    node.record.is_some()
+        || node.is_tainted
+        || node.stale_metadata != OutdatedMetadata::default()
+        || node.record_source == RecordSource::Corrupt
+        || node.load_balancing == LoadBalancing::Excluded
+}
+
+/// Whether the node has such leftovers, or the annotation of a forced release.
+pub(super) fn may_need_cleanup(node: &Node) -> bool {
+    let facts = facts_of(node);
+    has_maintenance_leftovers(&facts) || !facts.released_from.is_empty()
 }
 
 /// Whether the update leaves the cached node's spec, status, labels and annotations as they were, and neither deletes nor

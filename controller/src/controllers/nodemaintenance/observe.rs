@@ -22,20 +22,20 @@ use super::binding::bind;
 use super::components::{Component, components, group_nodes};
 use super::index::{ClusterIndex, group_of};
 use super::model::{
-    ClusterState, LoadBalancing, Maintenance, NodeBinding, NodeFacts, Plan, PodController, PodFacts,
-    PodProperties, RecordSource, RequestFacts, StaticPods,
+    ClusterState, LoadBalancing, Maintenance, NodeBinding, Plan, PodController, PodFacts, PodProperties,
+    RequestFacts, StaticPods,
 };
-use super::nodes::SortedNodes;
+use super::nodes::{NodeChanges, SortedNodes, has_maintenance_leftovers};
 use super::own_pods::decisions::OwnPodDecisions;
 use super::own_pods::inventory::OwnPodInventory;
 use super::recovery::recover_records;
 use super::request_facts::{has_maintenance_requester, request_facts};
 use super::rollout_jobs::RolloutJobs;
+use super::selection::NodeLookup;
 use super::shared::CowArc;
 use super::skipped_nodes::skip_nodes;
 use super::successor::RecordedEviction;
 use super::volumes::VolumeCache;
-use crate::cache::node_state::OutdatedMetadata;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::PodGroups;
 use crate::cache::stores::Stores;
@@ -164,9 +164,9 @@ impl Observer {
         });
         objects.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         let mut cache = lock(&self.cache);
-        let relabeled = cache.nodes.update(self.stores.nodes.all());
+        let changes = cache.nodes.update(self.stores.nodes.all());
         let has_gate = self.gate.0.load(Ordering::Relaxed);
-        let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref(), has_gate);
+        let mut maintenances = cache.update_maintenances(&objects, &changes, has_gate);
         bind(&mut maintenances, &cache.nodes.facts);
         skip_nodes(&mut maintenances, &mut cache.nodes.facts);
         let nodes = &cache.nodes.facts;
@@ -414,16 +414,19 @@ impl Observer {
 }
 
 impl Cache {
-    /// Updates the cached maintenances, and returns them as the planner sees them. `relabeled` is the result of
-    /// [`SortedNodes::update`]: the nodes whose labels have changed, or `None` if all nodes must be matched again.
+    /// Updates the cached maintenances, and returns them as the planner sees them. A known selector is matched only against
+    /// the nodes that are new or relabeled.
     fn update_maintenances(
         &mut self,
         objects: &[Arc<NodeMaintenance>],
-        relabeled: Option<&[usize]>,
+        changes: &NodeChanges,
         has_gate: bool,
     ) -> Vec<Maintenance> {
         let mut before = std::mem::take(&mut self.maintenances);
         let mut maintenances = Vec::with_capacity(objects.len());
+        let nodes = &self.nodes.objects;
+        let mut all = NodeLookup::new(nodes, 0..nodes.len());
+        let mut unmatched = NodeLookup::new(nodes, changes.unmatched.iter().copied());
         for object in objects {
             let uid = object.metadata.uid.clone().unwrap_or_default();
             let known = before
@@ -431,22 +434,19 @@ impl Cache {
                 .filter(|known| known.generation == object.metadata.generation)
                 // An annotation changes without the generation.
                 .filter(|known| known.spec.rules.is_shutdown == is_shutdown(object));
-            let changed = relabeled.filter(|_| known.is_some());
+            let lookup = if known.is_some() { &mut unmatched } else { &mut all };
             let mut cached = known.unwrap_or_else(|| CachedMaintenance {
                 generation: object.metadata.generation,
                 spec: CompiledSpec::of(object, has_gate),
                 nodes: Vec::new(),
             });
             cached.spec.selection.refresh(object);
-            let matcher = &cached.spec.selection;
-            if let Some(changed) = changed {
-                self.nodes
-                    .select(matcher, changed.iter().copied(), &mut cached.nodes);
-            } else {
-                cached.nodes.clear();
-                self.nodes
-                    .select(matcher, 0..self.nodes.facts.len(), &mut cached.nodes);
-            }
+            let kept = cached.nodes.iter().filter_map(|index| *changes.kept.get(*index)?);
+            let mut found = lookup.candidates(object);
+            found.retain(|(_, node)| cached.spec.selection.matches(node));
+            cached.nodes = kept.chain(found.into_iter().map(|(index, _)| index)).collect();
+            cached.nodes.sort_unstable();
+            cached.nodes.dedup();
             maintenances.push(maintenance(object, &cached, &self.nodes));
             self.maintenances.insert(uid, cached);
         }
@@ -520,15 +520,6 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance, all: &Sorte
         skipped_nodes: BTreeMap::new(),
         binding: NodeBinding::of(object),
     }
-}
-
-/// Whether the node still has an annotation, taint or label that a maintenance has written.
-fn has_maintenance_leftovers(node: &NodeFacts) -> bool {
-    node.record.is_some()
-        || node.is_tainted
-        || node.stale_metadata != OutdatedMetadata::default()
-        || node.record_source == RecordSource::Corrupt
-        || node.load_balancing == LoadBalancing::Excluded
 }
 
 /// Since when the namespace of the pod is being deleted.

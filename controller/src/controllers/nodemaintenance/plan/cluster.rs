@@ -4,6 +4,7 @@
 //! A node's *record* is the annotation that stores the progress of its drain. An *entry* is a step of a drain plan, and a pod is
 //! *targeted* once its node has reached an entry that matches it. A *request* is an EvictionRequest.
 
+use std::collections::HashMap;
 use std::ops::Deref;
 
 use drydock_client::nodemaintenance::Stage;
@@ -13,8 +14,10 @@ use drydock_drain::plan::{
 use jiff::Timestamp;
 
 use super::ids::{ByMaintenance, ByNode, ByPod, MaintenanceId, NodeId, PodId, Table};
-use crate::cache::node_state::NodeRecord;
-use crate::controllers::nodemaintenance::model::{self, ClusterState, NodeFacts, PodFacts, RequestFacts};
+use crate::cache::node_state::{NodeRecord, RecordedMaintenance};
+use crate::controllers::nodemaintenance::model::{
+    self, ClusterState, NodeFacts, PodFacts, RecordSource, RequestFacts,
+};
 
 /// The maintenances, nodes and pods to plan for.
 #[derive(Debug)]
@@ -24,6 +27,10 @@ pub(super) struct Cluster<'a> {
     pub(super) maintenances: ByMaintenance<Maintenance<'a>>,
     pub(super) nodes: ByNode<Node<'a>>,
     pub(super) pods: ByPod<Pod<'a>>,
+    /// By name: the maintenances in the records of all nodes.
+    pub(super) recorded: HashMap<&'a str, Vec<&'a RecordedMaintenance>>,
+    /// The nodes that are cordoned or tainted, but have no stored record.
+    pub(super) unrecorded: Vec<&'a NodeFacts>,
 }
 
 /// A maintenance at any stage.
@@ -109,7 +116,24 @@ impl<'a> Cluster<'a> {
         for id in nodes.map(|node| node.id).iter() {
             nodes[*id].resume();
         }
+        let mut recorded: HashMap<_, Vec<_>> = HashMap::new();
+        for one in state
+            .nodes
+            .iter()
+            .flat_map(|node| &node.record)
+            .flat_map(|record| &record.maintenances)
+        {
+            recorded.entry(one.name.as_str()).or_default().push(one);
+        }
+        let held = state
+            .nodes
+            .iter()
+            .filter(|node| node.is_tainted || node.is_unschedulable);
+        let unrecorded =
+            held.filter(|node| node.record.is_none() || node.record_source == RecordSource::Recovered);
         Self {
+            recorded,
+            unrecorded: unrecorded.collect(),
             state,
             maintenances,
             nodes,

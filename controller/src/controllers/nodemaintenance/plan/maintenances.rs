@@ -131,8 +131,11 @@ fn is_completed(
     cordon_owners: &ByNode<CordonOwners>,
     maintenance: &Maintenance<'_>,
 ) -> bool {
-    let records = cluster.nodes.iter().filter_map(|node| node.record.as_ref());
-    let mut recorded = records.flat_map(|record| &record.maintenances);
+    let mut recorded = cluster
+        .recorded
+        .get(maintenance.name.as_str())
+        .into_iter()
+        .flatten();
     let nodes = maintenance.nodes.iter().map(|node| &cluster.nodes[*node]);
     let free = nodes.filter(|node| node.drains.is_empty() && cordon_owners[node.id].kept.is_empty());
     !recorded.any(|one| one.is(&maintenance.name, &maintenance.uid))

@@ -17,7 +17,6 @@ use super::entries::NodeProgress;
 use super::ids::ByNode;
 use super::progress::Progress;
 use super::report;
-use crate::controllers::nodemaintenance::model::RecordSource;
 use crate::runtime::conditions::{set_condition, whole_seconds};
 
 /// The most bytes that `status.nodeStatuses` may take. It keeps a NodeMaintenance well below drydock-apiserver's size limit.
@@ -110,10 +109,9 @@ pub(super) fn of_completion(
 fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> HashSet<&'a str> {
     let before = maintenance.cordoned_before();
     cluster
-        .nodes
+        .unrecorded
         .iter()
         .filter(|node| maintenance.may_change(node))
-        .filter(|node| node.record.is_none() || node.record_source == RecordSource::Recovered)
         .filter(|node| node.is_tainted || (node.is_unschedulable && !before.contains(node.name.as_str())))
         .map(|node| node.name.as_str())
         .collect()
