@@ -63,12 +63,15 @@ pub(super) fn concerns_any(maintenances: &Store<NodeMaintenance>, node: &Node) -
     maintenances.count("", &terms) > 0
 }
 
+/// Nodes, each with its index among all nodes.
+type Nodes<'a> = Vec<(usize, &'a Node)>;
+
 /// Looks up some of the nodes by the selectors of maintenances.
 pub(super) struct NodeLookup<'a> {
-    /// Sorted by name, each with its index among all nodes.
-    nodes: Vec<(usize, &'a Node)>,
+    /// Sorted by name.
+    nodes: Nodes<'a>,
     /// The same by the key and the value of a label. A key is added when a selector first requires it.
-    by_label: HashMap<&'a str, HashMap<&'a str, Vec<(usize, &'a Node)>>>,
+    by_label: HashMap<&'a str, HashMap<&'a str, Nodes<'a>>>,
 }
 
 impl<'a> NodeLookup<'a> {
@@ -84,7 +87,7 @@ impl<'a> NodeLookup<'a> {
     }
 
     /// A superset of the nodes that the maintenance's selector matches. It is unordered, and may repeat a node.
-    pub(super) fn candidates(&mut self, maintenance: &'a NodeMaintenance) -> Vec<(usize, &'a Node)> {
+    pub(super) fn candidates(&mut self, maintenance: &'a NodeMaintenance) -> Nodes<'a> {
         let Some(terms) = (!self.nodes.is_empty()).then(|| required(maintenance)).flatten() else {
             return self.nodes.clone();
         };
@@ -102,7 +105,7 @@ impl<'a> NodeLookup<'a> {
         found
     }
 
-    fn by_value(&mut self, key: &'a str) -> &HashMap<&'a str, Vec<(usize, &'a Node)>> {
+    fn by_value(&mut self, key: &'a str) -> &HashMap<&'a str, Nodes<'a>> {
         self.by_label.entry(key).or_insert_with(|| {
             let mut by_value: HashMap<_, Vec<_>> = HashMap::new();
             for &(index, node) in &self.nodes {

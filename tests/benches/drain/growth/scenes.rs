@@ -68,7 +68,8 @@ pub(super) const SCENES: &[Scene] = &[
         unmeasured(&[Create(Times(1), daemon_set), Await("/api/v1/namespaces/daemons-0/pods", r#""phase":"Running""#, Nodes)]),
         Step("drain of DaemonSet pods, with the gate", WORK, CONTROLLER, &[
             Run("drain -l pool=daemons --name=daemons", "daemons: drained"),
-            Await("/api/v1/namespaces/daemons-0/pods", r#""reason":"SchedulingGated""#, Nodes),
+            Await("/api/v1/namespaces/daemons-0/pods", r#""phase":"Running""#, Times(0)),
+            Await("/metrics", r#"request_total{code="200",name="daemonset-gate.drydock.local""#, Times(1)),
         ]),
         unmeasured(&[Run("cancel daemons --wait", "daemons")]),
         unmeasured(&[Send(Times(1), |_, _| Call::delete("/apis/apps/v1/namespaces/daemons-0/daemonsets"))]),
@@ -217,8 +218,8 @@ fn apply(_: &Pool, number: u64) -> Call {
     )
 }
 
-fn patch(path: String, patch: &Value) -> Call {
-    Call::merge_patch(path, patch.to_string().into())
+fn patch(path: String, body: &Value) -> Call {
+    Call::merge_patch(path, body.to_string().into())
 }
 
 fn patch_node(pool: &Pool, number: u64, spec: &Value) -> Call {

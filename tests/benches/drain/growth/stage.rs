@@ -178,7 +178,8 @@ impl Stage<'_> {
         futures_util::future::try_join_all(created).await?;
         if pool.nodes == 0 {
             return Ok(());
-        } else if pool.shape.opt_in.is_some() {
+        }
+        if pool.shape.opt_in.is_some() {
             self.create(workloads().map(|one| pool.deployment(one))).await?;
         } else {
             self.create((0..pool.pods).map(|number| pool.pod(number))).await?;
@@ -269,7 +270,7 @@ impl Stage<'_> {
                 ensure!(events == 10 * self.count(count), "{events} events");
             }
             Action::Page(path, count, updates) => {
-                self.page(&self.fill(path), self.count(count), updates).await?
+                self.page(&self.fill(path), self.count(count), updates).await?;
             }
             Action::StopController => drop(drydock.stop_part(Part::Controller).await?),
             Action::StartController => drydock.start_part_with(Part::Controller, self.flags).await?,
