@@ -130,7 +130,7 @@ mod tests {
                 "--namespace=a --certificate-lifetime=59s",
                 "--certificate-lifetime",
             ),
-            ("--namespace=a --ca-lifetime=90d", "--ca-lifetime"),
+            ("--namespace=a --ca-lifetime=soon", "--ca-lifetime"),
             ("--namespace=a --ca-lifetime=-1h", "--ca-lifetime"),
             ("--namespace=a --ca-lifetime=99999999h", "--ca-lifetime"),
         ] {

@@ -228,9 +228,9 @@ mod tests {
             (2, 1, Some(1), "opens"),
             (2, 2, Some(2), "too new"),
             (2, 2, None, "too new"),
-            (1, 2, Some(1), "damaged"),
-            (2, 1, Some(2), "damaged"),
-            (1, 1, Some(0), "damaged"),
+            (1, 2, Some(1), "corrupted"),
+            (2, 1, Some(2), "corrupted"),
+            (1, 1, Some(0), "corrupted"),
         ] {
             let file = Format {
                 version: file,

@@ -297,31 +297,6 @@ async fn without_the_server_each_ready_replacement_lets_one_detached_pod_without
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_a_new_kind_is_listed_the_process_stays_ready_and_the_pods_of_replica_sets_wait() {
-    for (kind, surge, expected) in [
-        ("ReplicaSet", "all", "refused"),
-        ("ReplicaSet", "annotated", "no_interceptors"),
-        ("StatefulSet", "all", "no_interceptors"),
-    ] {
-        let stores = on_cordoned_node(stores(&replica(kind, 1, "one"), None));
-        let (_, unlisted) = crate::cache::stores::Informers::new();
-        // This store stands for a new kind, which counted as empty while its CRD was missing.
-        unlisted.namespaces.health().delivered();
-        stores
-            .registered
-            .lock()
-            .unwrap()
-            .push(Arc::new(unlisted.namespaces));
-        assert_eq!(stores.not_ready(Duration::ZERO), None);
-        let (mut bridge, _, _) = bridge(stores.clone(), answers);
-        let new_kind = stores.registered.lock().unwrap().pop().unwrap();
-        relists::relisting(&mut bridge, surge);
-        *stores.registered.lock().unwrap() = vec![new_kind];
-        assert_eq!(outcome(&bridge, &json!({})).await, expected);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn while_the_caches_catch_up_evictions_wait_until_the_list_stalls_also_those_that_seem_done() {
     let done = all(&[
         &asked_until(900),

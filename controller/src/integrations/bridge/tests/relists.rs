@@ -148,11 +148,14 @@ async fn the_first_list_of_an_owners_kind_is_awaited_unless_it_is_forbidden_or_s
         sets.deliver(Event::InitDone);
         sets.deliver(Event::Apply(typed(workload("ReplicaSet"))));
         let stores = &bridge.context.stores;
-        if code.is_some() {
-            let watches = stores.registered.lock().unwrap();
-            let watch = watches.iter().find(|watch| watch.kind() == "Deployment").unwrap();
-            watch.state().failed_with(code, "not now".to_owned());
+        // Deployments stand for a new kind, which counted as empty while its CRD was missing.
+        for watch in stores.registered.lock().unwrap().iter() {
+            watch.state().delivered();
+            if code.is_some() && watch.kind() == "Deployment" {
+                watch.state().failed_with(code, "not now".to_owned());
+            }
         }
+        assert_eq!(stores.not_ready(Duration::ZERO), None);
         tokio::time::advance(Duration::from_secs(seconds)).await;
         let (orders, web) = (
             registry.shared::<InterceptorOrderer>(),
