@@ -95,6 +95,10 @@ fn doubt_outages(workload: &mut WorkloadPrediction) {
     });
     for outage in outages {
         outage.outcome = UpgradeOutcome::MayGoDown;
+        outage
+            .message
+            .text
+            .push_str(" But a pod that cannot be decoded may be ready.");
         outage.cause = format!("{}, unless a pod that cannot be decoded is ready", outage.cause);
     }
     workload.findings.sort();
@@ -118,14 +122,17 @@ pub(crate) fn weaken_prediction(
         let Some(object) = own.or_else(|| concerned.get("")) else {
             continue;
         };
-        if with_unknown_pod.contains(&(&workload.namespace, workload.name.clone())) {
+        let has_unknown_pod = with_unknown_pod.contains(&(&workload.namespace, workload.name.clone()));
+        if has_unknown_pod {
             doubt_outages(workload);
         }
         for (with, outcome) in [
             (DrainerKind::KubectlDrain, &mut workload.kubectl_drain),
             (DrainerKind::Drydock, &mut workload.drydock),
         ] {
-            if *outcome == UpgradeOutcome::Unharmed {
+            if *outcome == UpgradeOutcome::Unharmed
+                || (has_unknown_pod && *outcome == UpgradeOutcome::MayGoDown)
+            {
                 *outcome = UpgradeOutcome::MayBlock;
                 workload.findings.push(finding(with, object));
                 workload.findings.sort();

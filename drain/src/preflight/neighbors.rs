@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
+use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, ObjectMeta};
 
 use super::index::{SelectorIndex, namespace};
 use super::pod_summary::{PodSummary, anti_affinity_terms};
@@ -101,6 +102,11 @@ pub(super) struct RepellingPods<'a> {
     index: SelectorIndex<'a>,
 }
 
+static EVERY_POD: LabelSelector = LabelSelector {
+    match_expressions: None,
+    match_labels: None,
+};
+
 impl<'a> RepellingPods<'a> {
     pub(super) fn new(running: &[&'a PodSummary]) -> Self {
         let mut replicas = BTreeMap::new();
@@ -129,7 +135,10 @@ impl<'a> RepellingPods<'a> {
                     continue;
                 }
                 let within = only_namespace(wire, &pod.metadata).unwrap_or(SelectorIndex::ANY_NAMESPACE);
-                selectors.push((within, wire.label_selector.as_ref()));
+                // A term with an invalid selector counts as selecting every pod.
+                let selector = wire.label_selector.as_ref();
+                let selector = selector.map(|one| Selector::try_from(one).map_or(&EVERY_POD, |_| one));
+                selectors.push((within, selector));
                 terms.push(RepellingTerm {
                     term: Term::new(wire, &pod.metadata),
                     pods: positions.clone(),

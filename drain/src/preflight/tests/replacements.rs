@@ -240,6 +240,7 @@ fn the_anti_affinity_of_other_pods_keeps_a_replacement_away() {
     for (namespace, term, expected) in [
         ("shop", term("web", "host"), "Down"),
         ("shop", term("db", "host"), "Unharmed"),
+        ("shop", term("not a label!", "host"), "Down"),
         ("blog", term("web", "host"), "Unharmed"),
         ("blog", everywhere, "Down"),
     ] {

@@ -566,7 +566,8 @@ fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
             &effect.message.text,
             &effect.command,
         );
-        let subject = format!("{}/{} on {}", workload.namespace, workload.name, nodes.join(", "));
+        let on = if nodes.is_empty() { "" } else { " on " };
+        let subject = format!("{}/{}{on}{}", workload.namespace, workload.name, nodes.join(", "));
         subjects.entry(key).or_default().insert(subject);
     }
     let lines = subjects

@@ -143,7 +143,13 @@ async fn a_pod_that_cannot_be_decoded_may_keep_its_workload_up() {
         .collect();
     assert_eq!(
         outcomes,
-        [UpgradeOutcome::MayGoDown, UpgradeOutcome::Down].map(|one| (one, one))
+        [UpgradeOutcome::MayBlock, UpgradeOutcome::Down].map(|one| (one, one))
+    );
+    assert!(
+        workloads[0]
+            .findings
+            .iter()
+            .all(|one| one.outcome != UpgradeOutcome::Down)
     );
 }
 
