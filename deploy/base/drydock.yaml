@@ -354,7 +354,7 @@ rules:
   resources: [leases]
   verbs: [list]
 ---
-# Rollouts. Drains work without this role.
+# Rollouts.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

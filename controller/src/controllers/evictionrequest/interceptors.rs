@@ -118,9 +118,7 @@ impl InterceptorOrderer {
             Some(clients) => {
                 let api: Api<EvictionHook> = Api::namespaced(clients.drydock.clone(), pod.namespace());
                 match Box::pin(call(api.list(&ListParams::default()))).await {
-                    // Continue without hooks after a 404 or 403. During an upgrade, the server or the RBAC roles may not know
-                    // hooks yet, and that must not stop all evictions.
-                    Err(Error::Status(status)) if status.code == 404 => (Vec::new(), None),
+                    // An admin's own role may leave out hooks, and that must not stop all evictions.
                     Err(error) if error.is_forbidden() => (Vec::new(), Some(error.to_string())),
                     listed => (listed?.into_iter().map(Arc::new).collect(), None),
                 }
@@ -320,7 +318,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_gets_a_warning_if_the_controller_may_not_read_hooks() {
-        for (code, warnings) in [(403, 1), (404, 0)] {
+        for code in [403, 404] {
             let (clients, _) = api_double(move |_| failure(code, "Failed", "not for you", json!({})));
             let stores = Stores {
                 hooks: Informers::new().1.hooks,
@@ -336,9 +334,12 @@ mod tests {
             let order = orders
                 .order_of(&rules, &stores, &clients.host, &allowed, &pod)
                 .await;
-            let order = order.unwrap().unwrap();
+            assert_eq!(order.is_ok(), code == 403);
+            let Ok(order) = order.map(Result::unwrap) else {
+                continue;
+            };
             assert_eq!(order.names, [IMPERATIVE_EVICTION]);
-            assert_eq!(order.warnings.len(), warnings);
+            assert_eq!(order.warnings.len(), 1);
             let is_clear = |one: &String| one.contains("EvictionHooks") && one.contains("not for you");
             assert!(order.warnings.iter().all(is_clear), "{order:?}");
         }

@@ -265,7 +265,7 @@ subjects:
   name: drydock-controller
   namespace: {{ .Release.Namespace | quote }}
 ---
-# Rollouts. Drains work without this role.
+# Rollouts.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
