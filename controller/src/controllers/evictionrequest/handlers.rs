@@ -177,29 +177,25 @@ fn queue_blocked(
     change: &Change<PodDisruptionBudget>,
     is_concerned: fn(&Pod) -> bool,
 ) {
-    let Some(budget) = change.latest() else { return };
-    let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
-    let selectors: Vec<_> = change.states().map(|budget| selector_of(budget)).collect();
-    for request in stores.requests.in_namespace(namespace) {
-        let conditions = request.status.iter().flat_map(|status| &status.conditions);
-        let is_blocked = conditions.into_iter().any(|condition| {
+    // Not `pods_of_budget`, which would cache the selector of a version that is gone.
+    let selected = change.states().flat_map(|budget| {
+        let (written, selector) = (
+            budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()),
+            selector_of(budget),
+        );
+        let pods = stores.candidates(&key_of(&**budget).0, written).into_iter();
+        pods.filter(move |pod| selects(selector.as_ref(), pod))
+    });
+    let requests = selected
+        .filter(|pod| is_concerned(pod))
+        .filter_map(|pod| stores.open_request_of(&pod));
+    for request in requests {
+        let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
+        if conditions.any(|condition| {
             condition.type_ == BLOCKED
                 && condition.status == "True"
                 && Reason::is_by_budget(&condition.reason)
-        });
-        if !is_blocked || request.is_finished() {
-            continue;
-        }
-        let name = request
-            .spec
-            .target
-            .pod
-            .as_ref()
-            .map_or("", |pod| pod.name.as_str());
-        let Some(pod) = stores.pods.get(namespace, name) else {
-            continue;
-        };
-        if is_concerned(&pod) && selectors.iter().any(|selector| selects(selector.as_ref(), &pod)) {
+        }) {
             queue.add(key_of(&*request));
         }
     }

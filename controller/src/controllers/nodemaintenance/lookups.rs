@@ -239,7 +239,7 @@ impl InterceptorLookups {
     /// or if the namespace has used up its time quota for the hooks' CEL expressions.
     async fn has_wait_hook(&self, pod: &Pod) -> Option<bool> {
         let (stores, namespace) = (&self.context.stores, pod.namespace());
-        let mut hooks = stores.hooks.in_namespace(namespace);
+        let mut hooks = stores.hooks_concerning(&[pod]);
         hooks.retain(|hook| wait_hooks::waits(hook) && intercepts(&stores.selectors, hook, pod));
         if hooks.is_empty() {
             return stores.hooks.is_synced().then_some(false);

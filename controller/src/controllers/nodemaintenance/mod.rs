@@ -289,8 +289,7 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
         .filter_map(|one| {
             Some((
                 &one.name,
-                DrainRules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone())
-                    .with_gate(record.uses_gate),
+                DrainRules::of(&stores.maintenances.get("", &one.name)?.spec).with_gate(record.uses_gate),
             ))
         })
         .collect();
