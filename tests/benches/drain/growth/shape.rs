@@ -65,6 +65,14 @@ impl Shape {
         opt_in: None,
     };
 
+    /// The server accepts only 100 hooks in a namespace.
+    pub(super) fn within_limits(mut self) -> Self {
+        if !matches!(self.hook, Hook::None) {
+            self.workloads_per_namespace = self.workloads_per_namespace.min(100);
+        }
+        self
+    }
+
     pub(super) fn draw(random: &mut fastrand::Rng) -> Self {
         let selectors = [
             Selector::Label,

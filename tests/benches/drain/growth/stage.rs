@@ -125,7 +125,7 @@ pub(super) async fn play(
             name: scene.name,
             nodes: growth.size(scene.size.0, scale),
             pods: growth.size(scene.size.1, scale),
-            shape: (scene.shape)(growth.draw(scene.name)),
+            shape: (scene.shape)(growth.draw(scene.name)).within_limits(),
         };
         println!("{pool:?}");
         let (stage, started) = (
