@@ -215,7 +215,13 @@ impl Controller {
                 Ok(StepResult::End(Outcome::Wait(None)))
             }
             // Boxed, because the futures of API calls take kilobytes, and most reconciles make no call.
-            step if step.evicts() => Box::pin(self.evict(key, request, observed, step)).await,
+            step if step.evicts() => Ok(match Box::pin(self.evict(key, request, observed, step)).await? {
+                // No backoff outlasts a requester's deadline.
+                StepResult::End(Outcome::Wait(at)) => {
+                    StepResult::End(Outcome::Wait(at.into_iter().chain(decision.next).min()))
+                }
+                result => result,
+            }),
             step => {
                 let Some(written) = Box::pin(self.writer.write(request, pod, step)).await? else {
                     return Ok(StepResult::End(self.after_conflict()));

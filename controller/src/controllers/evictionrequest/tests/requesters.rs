@@ -42,6 +42,23 @@ async fn evictions_and_deletions_carry_the_shortest_grace_period_and_the_uid() {
 }
 
 #[tokio::test]
+async fn the_backoff_of_a_closed_pdb_ends_when_pdbs_are_to_be_ignored() {
+    let scenario = Scenario::new(&evicting(), vec![pod()], vec![budget("db", 0)], blocked_by_budget());
+    let after = |seconds| scenario.clock.now() + Duration::from_secs(seconds);
+    let (deadline, much_later) = (after(60), after(3600));
+    let mut object = request(&evicting());
+    object["spec"]["requesters"][0]["ignoreBudgetsAfter"] = json!(deadline);
+    let scenario = scenario.with_request(&object);
+    scenario.reconcile().await;
+    let named = |name: &str| ("shop".to_owned(), name.to_owned());
+    let broker = &scenario.controller.broker;
+    broker.admit(&named("db"), &named("neighbor"), 0, much_later);
+
+    scenario.clock.advance(Duration::from_secs(10));
+    assert_eq!(scenario.reconcile().await, Outcome::Wait(Some(deadline)));
+}
+
+#[tokio::test]
 async fn only_a_maintenance_evicts_a_pod_whose_group_may_go_together() {
     for (name, evicts) in [(NODE_MAINTENANCE_REQUESTER, true), ("a.example.com", false)] {
         let member = fixtures::pod(&json!({"spec": {"schedulingGroup": {"podGroupName": "g"}}}));
