@@ -9,8 +9,9 @@
 //!
 //! A *grant* is a request's permission to attempt its eviction. A PDB ("budget") is *closed* while it allows no disruption, and
 //! *opens* when it allows one. While the PDB is closed, its waiting requests share one backoff, since all their attempts would
-//! fail for the same reason. They do not stop trying, because the cached PDB may be stale. A restart loses the queues, which
-//! costs at most some futile attempts.
+//! fail for the same reason. They do not stop trying, because the cached PDB may be stale. All closed PDBs together get a
+//! limited rate of such attempts: for each eviction, kube-apiserver lists all PDBs of the namespace. A restart loses the queues,
+//! which costs at most some futile attempts.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
@@ -26,6 +27,10 @@ use crate::runtime::sync::lock;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts for a closed budget.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
+/// The time between two attempts for any closed budgets, once a burst is used up.
+const TURN: Duration = Duration::from_millis(200);
+/// A burst may use the turns that went unused during this time.
+const BURST: Duration = Duration::from_secs(10);
 
 /// The broker's answer to a request that wants to attempt its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +67,8 @@ struct State {
     requests: HashMap<ObjectKey, (ObjectKey, u64)>,
     /// The sequence number that was assigned last.
     last_sequence: u64,
+    /// The latest time that was reserved for an attempt against a closed PDB.
+    last_turn: Option<Timestamp>,
 }
 
 /// The requests that wait for one PDB, or have a grant for it.
@@ -79,6 +86,8 @@ struct PdbWaiters {
     failures: u32,
     /// When the next attempt against the closed PDB may be made.
     next_try: Option<Timestamp>,
+    /// Whether `next_try` is a reserved turn. With reservations, each PDB is woken once, instead of all competing for each turn.
+    has_turn: bool,
 }
 
 impl PdbWaiters {
@@ -119,7 +128,7 @@ impl PdbBroker {
         allowed: u32,
         now: Timestamp,
     ) -> (AttemptPermission, Vec<ObjectKey>) {
-        let mut state = lock(&self.state);
+        let state = &mut *lock(&self.state);
         state.enqueue(budget, request);
         let mut others = state.observe(budget, allowed);
         others.retain(|other| other != request);
@@ -133,15 +142,22 @@ impl PdbBroker {
             Some(at) if at > now => return (AttemptPermission::NotBefore(at), others),
             _ => {}
         }
+        if !std::mem::take(&mut waiters.has_turn) {
+            let earliest = state.last_turn.max(now.checked_sub(BURST).ok());
+            state.last_turn = earliest.and_then(|turn| turn.checked_add(TURN).ok());
+            if let Some(turn) = state.last_turn.filter(|turn| *turn > now) {
+                (waiters.next_try, waiters.has_turn) = (Some(turn), true);
+                return (AttemptPermission::NotBefore(turn), others);
+            }
+        }
         // No disruption is left, and the shared backoff is over. This request makes one attempt on behalf of all waiting
         // requests.
         waiters.failures = waiters.failures.saturating_add(1);
         let delay = backoff(waiters.failures, FIRST_DELAY, LONGEST_DELAY, 0.0);
         waiters.next_try = now.checked_add(delay).ok();
         waiters.granted.insert(request.clone());
-        let number = state.requests.get(request).map(|(_, number)| *number);
-        if let (Some(number), Some(waiters)) = (number, state.budgets.get_mut(budget)) {
-            waiters.waiting.remove(&number);
+        if let Some((_, number)) = state.requests.get(request) {
+            waiters.waiting.remove(number);
         }
         (AttemptPermission::Now, others)
     }
@@ -317,6 +333,26 @@ mod tests {
             }
         }
         assert_eq!(tries, [0, 1, 3, 7, 15, 31, 63]);
+    }
+
+    #[test]
+    fn closed_budgets_take_turns_and_an_open_one_waits_for_none() {
+        let broker = PdbBroker::default();
+        let admit = |number: usize, allowed, now| {
+            let name = key(&number.to_string());
+            broker.admit(&name, &name, allowed, now).0
+        };
+        for number in 0..50 {
+            assert_eq!(admit(number, 0, at(0)), AttemptPermission::Now);
+        }
+        let turns = (50..).zip((1..=500).map(|turn| at(0) + TURN * turn));
+        for (number, turn) in turns.clone().chain(turns.clone()) {
+            assert_eq!(admit(number, 0, at(0)), AttemptPermission::NotBefore(turn));
+        }
+        assert_eq!(admit(549, 1, at(0)), AttemptPermission::Now);
+        for (number, turn) in turns {
+            assert_eq!(admit(number, 0, turn), AttemptPermission::Now);
+        }
     }
 
     /// Each time a pod has left, the PDB allows one more disruption. Every request calls `admit` each second, as if its own

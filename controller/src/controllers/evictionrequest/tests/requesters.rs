@@ -43,7 +43,12 @@ async fn evictions_and_deletions_carry_the_shortest_grace_period_and_the_uid() {
 
 #[tokio::test]
 async fn the_backoff_of_a_closed_pdb_ends_when_pdbs_are_to_be_ignored() {
-    let scenario = Scenario::new(&evicting(), vec![pod()], vec![budget("db", 0)], blocked_by_budget());
+    let scenario = Scenario::new(
+        &evicting(),
+        vec![pod()],
+        vec![budget("db", 0)],
+        blocked_by_budget(),
+    );
     let after = |seconds| scenario.clock.now() + Duration::from_secs(seconds);
     let (deadline, much_later) = (after(60), after(3600));
     let mut object = request(&evicting());
