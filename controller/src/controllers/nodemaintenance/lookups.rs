@@ -214,13 +214,11 @@ impl InterceptorLookups {
         if !stores.hooks.is_synced() && names.iter().any(|name| hook_name(name).is_some()) {
             return None;
         }
-        let (rules, hooks) = (
-            stores.interceptors.all(),
-            stores.hooks.in_namespace(pod.namespace()),
-        );
+        let rules = stores.interceptors.all();
         Some(names.iter().any(|name| {
-            let (rules, hooks) = (rules.iter().map(|rule| &**rule), hooks.iter().map(|hook| &**hook));
-            lifts_protection(name, is_named(pod, name), rules, hooks)
+            let hook = hook_name(name).and_then(|hook| stores.hooks.get(pod.namespace(), hook));
+            let rules = rules.iter().map(|rule| &**rule);
+            lifts_protection(name, is_named(pod, name), rules, hook.as_deref().into_iter())
         }))
     }
 
