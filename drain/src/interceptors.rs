@@ -18,7 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::pods::is_application_interceptor;
+use crate::pods::{EVERY_POD, is_application_interceptor};
 
 /// What its EvictionInterceptor says about an interceptor that stops sending heartbeats.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -121,25 +121,19 @@ struct CompiledRule<'a> {
 }
 
 impl CompiledRule<'_> {
-    fn matches(
+    /// The whole rule, if its selectors match.
+    fn if_selecting(
         &self,
-        pod: &Value,
         labels: &BTreeMap<String, String>,
         namespace: Option<&Namespace>,
-    ) -> Result<bool, InvalidRule> {
-        if !self
-            .selectors
-            .as_ref()
-            .map_err(Clone::clone)?
-            .selects(namespace, labels)
-        {
-            return Ok(false);
+    ) -> Option<Result<&Rule, &InvalidRule>> {
+        match &self.selectors {
+            Ok(rule) if rule.selects(namespace, labels) => {
+                Some(self.whole.get_or_init(|| Rule::compile(self.object)).as_ref())
+            }
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
         }
-        let whole = self.whole.get_or_init(|| Rule::compile(self.object));
-        whole
-            .as_ref()
-            .map_err(Clone::clone)?
-            .conditions_hold(pod, namespace)
     }
 }
 
@@ -167,14 +161,31 @@ impl<'a> Rules<'a> {
 
     /// For each rule, a selector of the pods that it can concern. A rule with an invalid selector concerns all.
     pub(crate) fn pod_selectors(&self) -> impl Iterator<Item = &'a LabelSelector> {
-        static EVERYTHING: LabelSelector = LabelSelector {
-            match_expressions: None,
-            match_labels: None,
-        };
         self.all.iter().map(|rule| {
             let own = rule.object.spec.pod_selector.as_ref();
-            own.filter(|_| rule.selectors.is_ok()).unwrap_or(&EVERYTHING)
+            own.filter(|_| rule.selectors.is_ok()).unwrap_or(&EVERY_POD)
         })
+    }
+
+    /// The rules at the positions `candidates` whose selectors match the pod, each with whether its conditions hold.
+    fn selecting(
+        &self,
+        candidates: &[usize],
+        pod: &Value,
+        labels: &BTreeMap<String, String>,
+        namespace: Option<&Namespace>,
+    ) -> Vec<(&'a EvictionInterceptor, Result<bool, InvalidRule>)> {
+        let candidates = candidates.iter().filter_map(|rule| self.all.get(*rule));
+        let selecting: Vec<_> = candidates
+            .filter_map(|rule| Some((rule.object, rule.if_selecting(labels, namespace)?)))
+            .collect();
+        let valid: Vec<_> = selecting.iter().filter_map(|(_, rule)| rule.ok()).collect();
+        let mut verdicts = Rule::conditions_of_each_hold(&valid, pod, namespace).into_iter();
+        let with_verdict = |(object, rule): (_, Result<_, &InvalidRule>)| match rule {
+            Ok(_) => Some((object, verdicts.next()?)),
+            Err(error) => Some((object, Err(error.clone()))),
+        };
+        selecting.into_iter().filter_map(with_verdict).collect()
     }
 }
 
@@ -211,9 +222,8 @@ pub(crate) fn of_pod(
         .extend(selections.iter().map(|(selection, _)| selection.source()));
     declarations.built_in = built_in.to_vec();
     let mut unknown_rule = None;
-    for compiled in candidates.iter().filter_map(|rule| rules.all.get(*rule)) {
-        let rule = compiled.object;
-        match compiled.matches(pod, &labels, namespace) {
+    for (rule, holds) in rules.selecting(candidates, pod, &labels, namespace) {
+        match holds {
             Ok(true) => declarations.rules.push(rule.into()),
             Ok(false) => {}
             Err(error) => {

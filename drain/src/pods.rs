@@ -14,7 +14,7 @@ use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT, PodType};
 use drydock_client::{evictionhook, noderollout};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, Toleration};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 
 use crate::busy::{DoNotEvict, can_finish};
 use crate::local_data::{VolumeContent, empty_dir_content};
@@ -37,6 +37,10 @@ pub const DETACHED_KEY: &str = "evictionrequest.coordination.k8s.io/surged";
 pub const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
 /// How long after the end of its grace period a pod counts as stuck terminating.
 pub const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(30);
+pub(crate) static EVERY_POD: LabelSelector = LabelSelector {
+    match_expressions: None,
+    match_labels: None,
+};
 
 /// Whether a deleted pod should be gone by now.
 pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {

@@ -142,27 +142,31 @@ impl Expression {
         &self,
         variables: &[(&str, &Value)],
     ) -> (Result<bool, EvaluateError>, u64) {
-        let mut input = Input::default();
-        for (name, value) in variables {
-            input.set(
-                reserved::stand_in(name),
-                policy_expression::Value::from_json(value),
-            );
-        }
-        let program = self.program.clone();
-        let evaluate = move || {
-            let decisions = Decisions::new();
-            let mut scope = Scope::new(&input, &[], &decisions);
-            let result = match scope.evaluate_alone(&program) {
-                Ok(policy_expression::Value::Bool(result)) => Ok(result),
-                Ok(_) => Err(EvaluateError::NotBoolean),
-                Err(error) => Err(EvaluateError::Execution(one_line(&error))),
-            };
-            (result, scope.work())
-        };
+        let (program, input) = (self.program.clone(), input(variables));
         threads(self.dialect)
-            .run(evaluate)
+            .run(move || run(&program, &input))
             .unwrap_or((Err(EvaluateError::Failed), 0))
+    }
+
+    /// Evaluates the conditions of several rules, each list up to its first false condition. Converting the variables and
+    /// changing threads cost more than a usual condition, so both happen once. Blocks.
+    pub(crate) fn evaluate_lists<'a>(
+        lists: impl Iterator<Item = impl Iterator<Item = &'a Self>>,
+        variables: &[(&str, &Value)],
+    ) -> Option<Vec<Vec<Result<bool, EvaluateError>>>> {
+        let programs = lists.map(|list| list.map(|one| one.program.clone()).collect());
+        let (lists, input): (Vec<Vec<Program>>, _) = (programs.collect(), input(variables));
+        let until_false = move |programs: Vec<Program>| {
+            let mut results = Vec::new();
+            for program in &programs {
+                results.push(run(program, &input).0);
+                if results.last() == Some(&Ok(false)) {
+                    break;
+                }
+            }
+            results
+        };
+        THREADS.run(move || lists.into_iter().map(until_false).collect())
     }
 
     /// Warnings about likely mistakes of the expression at `field`, whose variable has this schema. Blocks.
@@ -180,6 +184,29 @@ impl Expression {
             .map(|mistake| format!("{field}: {mistake}"))
             .collect()
     }
+}
+
+fn input(variables: &[(&str, &Value)]) -> Input {
+    let mut input = Input::default();
+    for (name, value) in variables {
+        input.set(
+            reserved::stand_in(name),
+            policy_expression::Value::from_json(value),
+        );
+    }
+    input
+}
+
+/// The result of a condition, and the work that it took. Needs a thread of a [`Pool`].
+fn run(program: &Program, input: &Input) -> (Result<bool, EvaluateError>, u64) {
+    let decisions = Decisions::new();
+    let mut scope = Scope::new(input, &[], &decisions);
+    let result = match scope.evaluate_alone(program) {
+        Ok(policy_expression::Value::Bool(result)) => Ok(result),
+        Ok(_) => Err(EvaluateError::NotBoolean),
+        Err(error) => Err(EvaluateError::Execution(one_line(&error))),
+    };
+    (result, scope.work())
 }
 
 fn rejection(error: policy_expression::CompileError) -> CompileError {

@@ -8,7 +8,7 @@ use std::slice;
 
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, ObjectMeta};
 
 use super::index::{SelectorIndex, namespace};
 use super::pod_summary::{PodSummary, anti_affinity_terms};
@@ -102,11 +102,6 @@ pub(super) struct RepellingPods<'a> {
     index: SelectorIndex<'a>,
 }
 
-static EVERY_POD: LabelSelector = LabelSelector {
-    match_expressions: None,
-    match_labels: None,
-};
-
 impl<'a> RepellingPods<'a> {
     pub(super) fn new(running: &[&'a PodSummary]) -> Self {
         let mut replicas = BTreeMap::new();
@@ -137,7 +132,7 @@ impl<'a> RepellingPods<'a> {
                 let within = only_namespace(wire, &pod.metadata).unwrap_or(SelectorIndex::ANY_NAMESPACE);
                 // A term with an invalid selector counts as selecting every pod.
                 let selector = wire.label_selector.as_ref();
-                let selector = selector.map(|one| Selector::try_from(one).map_or(&EVERY_POD, |_| one));
+                let selector = selector.map(|one| Selector::try_from(one).map_or(&pods::EVERY_POD, |_| one));
                 selectors.push((within, selector));
                 terms.push(RepellingTerm {
                     term: Term::new(wire, &pod.metadata),

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use crate::expression::Expression;
+use crate::expression::{EvaluateError, Expression};
 use crate::selector::Selector;
 
 /// A compiled rule.
@@ -85,21 +85,44 @@ impl Rule {
     ///
     /// [`InvalidRule`] when no condition is false and one cannot be evaluated. Blocks.
     pub fn conditions_hold(&self, pod: &Value, namespace: Option<&Namespace>) -> Result<bool, InvalidRule> {
-        // An unknown namespace stays unset: as null, `namespace.?metadata` would read as absent and drop the interceptor.
-        let namespace = namespace.and_then(|namespace| serde_json::to_value(namespace).ok());
-        let mut variables = vec![("pod", pod)];
-        variables.extend(namespace.as_ref().map(|namespace| ("namespace", namespace)));
-        let mut failure = None;
-        for (name, condition) in &self.conditions {
-            match condition.evaluate(&variables) {
-                Ok(true) => {}
-                Ok(false) => return Ok(false),
-                Err(error) => {
-                    failure.get_or_insert_with(|| InvalidRule(format!("matchConditions[{name}]: {error}")));
-                }
+        let mut verdicts = Self::conditions_of_each_hold(&[self], pod, namespace);
+        verdicts.pop().unwrap_or_else(|| self.verdict(&[]))
+    }
+
+    /// As [`Self::conditions_hold`] for each of the rules, but faster.
+    #[must_use]
+    pub fn conditions_of_each_hold(
+        rules: &[&Self],
+        pod: &Value,
+        namespace: Option<&Namespace>,
+    ) -> Vec<Result<bool, InvalidRule>> {
+        let evaluate = || {
+            // An unknown namespace stays unset: as null, `namespace.?metadata` would read as absent and drop the interceptor.
+            let namespace = namespace.and_then(|namespace| serde_json::to_value(namespace).ok());
+            let mut variables = vec![("pod", pod)];
+            variables.extend(namespace.as_ref().map(|namespace| ("namespace", namespace)));
+            let lists = rules
+                .iter()
+                .map(|rule| rule.conditions.iter().map(|(_, one)| one));
+            Expression::evaluate_lists(lists, &variables)
+        };
+        let has_conditions = rules.iter().any(|rule| rule.has_conditions());
+        let mut results = has_conditions.then(evaluate).flatten().into_iter().flatten();
+        let verdict = |rule: &&Self| rule.verdict(&results.next().unwrap_or_default());
+        rules.iter().map(verdict).collect()
+    }
+
+    /// `results` are those of the conditions, in order. A condition without one could not be evaluated.
+    fn verdict(&self, results: &[Result<bool, EvaluateError>]) -> Result<bool, InvalidRule> {
+        if results.contains(&Ok(false)) {
+            return Ok(false);
+        }
+        for (index, (name, _)) in self.conditions.iter().enumerate() {
+            if let Err(error) = results.get(index).unwrap_or(&Err(EvaluateError::Failed)) {
+                return Err(InvalidRule(format!("matchConditions[{name}]: {error}")));
             }
         }
-        failure.map_or(Ok(true), Err)
+        Ok(true)
     }
 }
 
@@ -155,6 +178,28 @@ mod tests {
                 "{expression}"
             );
         }
+    }
+
+    #[test]
+    fn rules_that_are_evaluated_together_keep_their_own_verdicts() {
+        let (yes, no, fails) = ("has(pod.spec)", "has(pod.status)", "pod.missing == 1");
+        let rules = [
+            &[fails, no][..],
+            &[],
+            &[yes, fails, fails],
+            &[no, yes],
+            &[yes, yes],
+        ]
+        .map(|expressions| {
+            let condition = |(name, expression)| json!({"name": name, "expression": expression});
+            let conditions: Vec<_> = ('a'..).zip(expressions).map(condition).collect();
+            rule(&json!({"matchConditions": conditions})).unwrap()
+        });
+        let verdicts = Rule::conditions_of_each_hold(&rules.each_ref(), &json!({"spec": {}}), None);
+        let holds: Vec<_> = verdicts.iter().map(|one| one.clone().ok()).collect();
+        assert_eq!(holds, [Some(false), Some(true), None, Some(false), Some(true)]);
+        let error = verdicts[2].clone().unwrap_err().to_string();
+        assert!(error.starts_with("matchConditions[b]: "), "{error}");
     }
 
     #[test]
