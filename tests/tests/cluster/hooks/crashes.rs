@@ -12,16 +12,20 @@ use super::app::{App, DB, members};
 use crate::fixture::{Cluster, Fuse, is_terminating, is_true, pdb};
 
 /// A controller that dies after the intent to evict writes it again, so the crash comes after the eviction that follows.
-/// A Job is deleted again by each controller until its slot is freed, so only the first deletion counts.
+/// A Job is deleted again by each controller until its slot is freed, so only the first deletion counts. Likewise, each
+/// controller renews a pod's entry in the PDB before it starts the Job.
 fn is_write(request: &str) -> bool {
-    static DELETED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    static REPEATED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let line = request.lines().next().unwrap_or_default();
+    let entry = request.split_once("disruptedPods");
+    let pod = entry.and_then(|(_, entry)| entry.split('"').nth(2));
+    let repeated = pod.or_else(|| line.starts_with("DELETE ").then_some(line));
     line.contains("/namespaces/hook-crash/")
         && !["GET ", "dryRun", "/events"]
             .iter()
             .any(|other| line.contains(other))
         && !request.contains("lastAttemptTime")
-        && (!line.starts_with("DELETE ") || lock(&DELETED).insert(line.to_owned()))
+        && repeated.is_none_or(|write| lock(&REPEATED).insert(write.to_owned()))
 }
 
 fn revision(event: &Value) -> Option<u64> {
@@ -66,8 +70,8 @@ async fn each_member_gets_one_job_and_one_goes_at_a_time_with_a_crash_after_each
         }
     }
     eprintln!("{crashes} crashes");
-    // For each member: order, slot, Forbid, Job, result, completion, eviction, Evicted, and the Job's deletion.
-    ensure!(crashes >= 17, "the relay saw only {crashes} writes");
+    // For each member: order, entry, slot, Forbid, Job, result, completion, eviction, Evicted, and the Job's deletion.
+    ensure!(crashes >= 19, "the relay saw only {crashes} writes");
 
     assert_eq!(app.evictions(&pods, 1).await?.len(), 2);
     let (jobs, history) = (app.history("Job").await?, app.history("Pod").await?);
