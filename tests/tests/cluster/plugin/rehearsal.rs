@@ -172,7 +172,7 @@ async fn doctor_tries_its_own_pods_and_every_workload_as_far_as_the_user_may() -
     )
     .await?;
 
-    let webhook = Webhook::start(&cluster, "shop", Answer::Fail).await?;
+    let webhook = Webhook::start(&cluster, "shop", Answer::Hang).await?;
     finds(
         &plugin,
         "",
@@ -267,7 +267,7 @@ async fn doctor_tests_the_bridge_although_others_deny_its_probe() -> Result<()> 
     .await?;
 
     let broken =
-        r#"[{"op": "replace", "path": "/webhooks/0/clientConfig/service/path", "value": "/nothing"}]"#;
+        r#"[{"op": "replace", "path": "/webhooks/0/clientConfig/service/name", "value": "nothing"}]"#;
     let patch =
         format!("patch validatingwebhookconfiguration drydock-eviction-bridge --type=json -p '{broken}'");
     plugin.kubectl_ends(&patch, 0).await?;
