@@ -80,6 +80,7 @@ impl Bench<'_> {
             .env("KUBECONFIG", &program.kubeconfig)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
         child
@@ -91,8 +92,9 @@ impl Bench<'_> {
         let output = child.wait_with_output().await?;
         ensure!(
             output.status.success(),
-            "{verb} failed for {}: see standard error",
-            subject.name
+            "{verb} failed for {}: {:?}",
+            subject.name,
+            String::from_utf8_lossy(&output.stderr).lines().last()
         );
         let printed = String::from_utf8(output.stdout)?;
         let (rate, cpu) = printed.trim_end().split_once(' ').context("two numbers")?;
