@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use drydock_machinery::token_bucket::TokenBucket;
 use jiff::Timestamp;
 
 use crate::runtime::backoff::backoff;
@@ -27,10 +28,9 @@ use crate::runtime::sync::lock;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts for a closed budget.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
-/// The time between two attempts for any closed budgets, once a burst is used up.
-const TURN: Duration = Duration::from_millis(200);
-/// A burst may use the turns that went unused during this time.
-const BURST: Duration = Duration::from_secs(10);
+/// How many attempts all closed budgets get per second, once `BURST` is used up.
+const TURNS_PER_SECOND: f64 = 5.0;
+const BURST: u32 = 50;
 
 /// The broker's answer to a request that wants to attempt its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,8 +67,8 @@ struct State {
     requests: HashMap<ObjectKey, (ObjectKey, u64)>,
     /// The sequence number that was assigned last.
     last_sequence: u64,
-    /// The latest time that was reserved for an attempt against a closed PDB.
-    last_turn: Option<Timestamp>,
+    /// The rate limit of the attempts against closed PDBs.
+    turns: Option<TokenBucket>,
 }
 
 /// The requests that wait for one PDB, or have a grant for it.
@@ -143,11 +143,14 @@ impl PdbBroker {
             _ => {}
         }
         if !std::mem::take(&mut waiters.has_turn) {
-            let earliest = state.last_turn.max(now.checked_sub(BURST).ok());
-            state.last_turn = earliest.and_then(|turn| turn.checked_add(TURN).ok());
-            if let Some(turn) = state.last_turn.filter(|turn| *turn > now) {
-                (waiters.next_try, waiters.has_turn) = (Some(turn), true);
-                return (AttemptPermission::NotBefore(turn), others);
+            let full = || TokenBucket::new(TURNS_PER_SECOND, BURST, now);
+            let turn = state.turns.get_or_insert_with(full).reserve(now, LONGEST_DELAY);
+            if let Some(at) = turn
+                .or(now.checked_add(LONGEST_DELAY).ok())
+                .filter(|at| *at > now)
+            {
+                (waiters.next_try, waiters.has_turn) = (Some(at), turn.is_some());
+                return (AttemptPermission::NotBefore(at), others);
             }
         }
         // No disruption is left, and the shared backoff is over. This request makes one attempt on behalf of all waiting
@@ -345,7 +348,7 @@ mod tests {
         for number in 0..50 {
             assert_eq!(admit(number, 0, at(0)), AttemptPermission::Now);
         }
-        let turns = (50..).zip((1..=500).map(|turn| at(0) + TURN * turn));
+        let turns = (50..).zip((1..=500).map(|turn| at(0) + Duration::from_millis(200 * turn)));
         for (number, turn) in turns.clone().chain(turns.clone()) {
             assert_eq!(admit(number, 0, at(0)), AttemptPermission::NotBefore(turn));
         }
