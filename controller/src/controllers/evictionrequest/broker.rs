@@ -145,10 +145,9 @@ impl PdbBroker {
         if !std::mem::take(&mut waiters.has_turn) {
             let full = || TokenBucket::new(TURNS_PER_SECOND, BURST, now);
             let turn = state.turns.get_or_insert_with(full).reserve(now, LONGEST_DELAY);
-            if let Some(at) = turn
-                .or(now.checked_add(LONGEST_DELAY).ok())
-                .filter(|at| *at > now)
-            {
+            // After the clock has gone back, a turn can be farther away than the longest delay.
+            let at = turn.into_iter().chain(now.checked_add(LONGEST_DELAY).ok()).min();
+            if let Some(at) = at.filter(|at| *at > now) {
                 (waiters.next_try, waiters.has_turn) = (Some(at), turn.is_some());
                 return (AttemptPermission::NotBefore(at), others);
             }
@@ -356,6 +355,25 @@ mod tests {
         for (number, turn) in turns {
             assert_eq!(admit(number, 0, turn), AttemptPermission::Now);
         }
+    }
+
+    #[test]
+    fn no_turn_is_farther_away_than_the_longest_delay() {
+        let broker = PdbBroker::default();
+        let admit = |number: usize, now| {
+            let name = key(&number.to_string());
+            broker.admit(&name, &name, 0, now).0
+        };
+        assert_eq!(admit(0, at(3600)), AttemptPermission::Now);
+        assert_eq!(
+            admit(1, at(0)),
+            AttemptPermission::NotBefore(at(900)),
+            "the clock has gone back"
+        );
+        for number in 2..5_000 {
+            admit(number, at(3600));
+        }
+        assert_eq!(admit(5_000, at(3600)), AttemptPermission::NotBefore(at(4500)));
     }
 
     /// Each time a pod has left, the PDB allows one more disruption. Every request calls `admit` each second, as if its own
