@@ -310,6 +310,11 @@ impl Controller {
             let (admission, others) = self.broker.admit(&budget, key, allowed, now);
             self.wake(others);
             if let AttemptPermission::NotBefore(at) = admission {
+                let at = if self.has_budget_changed(&budget, observed) {
+                    now
+                } else {
+                    at
+                };
                 return Ok(StepResult::End(Outcome::Wait(Some(at))));
             }
         }

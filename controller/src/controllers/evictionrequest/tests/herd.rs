@@ -139,3 +139,29 @@ async fn freed_place_costs_few_evictions() {
         "{evictions} evictions for {disruptions} places"
     );
 }
+
+#[tokio::test]
+async fn a_pdb_that_opens_before_its_request_is_queued_does_not_leave_it_waiting() {
+    let scenario = Scenario::new(
+        &evicting(),
+        vec![pod()],
+        vec![budget("db", 0)],
+        blocked_by_budget(),
+    );
+    let (controller, now) = (&scenario.controller, scenario.clock.now());
+    for number in 0..PODS {
+        let other = ("shop".to_owned(), number.to_string());
+        controller.broker.admit(&other, &other, 0, now);
+    }
+    let request = controller.latest(&key()).unwrap();
+    let observed = controller.observer.observe(&request).await.unwrap();
+
+    let mut opened = budget("db", 1);
+    opened["metadata"]["resourceVersion"] = json!("1000");
+    controller.context.stores.budgets.put(typed(opened));
+    let step = Step::Evict {
+        budget: Some("db".to_owned()),
+    };
+    let result = controller.evict(&key(), &request, &observed, &step).await;
+    assert!(matches!(result, Ok(StepResult::End(Outcome::Wait(Some(at)))) if at == now));
+}
