@@ -178,7 +178,12 @@ pub(super) const SCENES: &[Scene] = &[
         Step("a maintenance of each node completes", WORK, CONTROLLER, &[
             Create(Nodes, completed), Await("{root}/nodemaintenances?labelSelector=scene%3Dfleet", r#""name":"Complete""#, Nodes),
         ]),
-        Step("eight nodes join, beside completed maintenances", AROUND, CONTROLLER, &[Trickle(Times(8), spare_node)]),
+        // The rollout has left its failed node drained.
+        Step("eight nodes join, beside completed maintenances and a drain", AROUND, CONTROLLER, &[Trickle(Times(8), spare_node)]),
+        unmeasured(&[Run("complete node/fleet-0000 --wait", "fleet-fleet-0000")]),
+        Step("eight nodes join, beside completed maintenances", AROUND, CONTROLLER, &[
+            Trickle(Times(8), |pool, number| spare_node(pool, 8 + number)),
+        ]),
     ] },
 ];
 
