@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_tests::clients::{Connection, Protocol, RawClient, eventually};
-use drydock_tests::cluster::{Drydock, Lifetime, Part, Process, inject_path, secret_path};
+use drydock_tests::cluster::{Drydock, Lifetime, Part, Process, secret_path};
 use drydock_tests::load::{Goal, Report, Unit, Usage, peak_bytes, resident_bytes, show};
 use futures_util::future::try_join_all;
 use http::header::CONTENT_TYPE;
@@ -25,25 +25,6 @@ const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The controller rests if it uses less than a tenth of a core for this long.
 const REST: Duration = Duration::from_secs(5);
 
-/// The controller reads its secret path from this configuration. It has no rules, so kube-apiserver never calls the webhook.
-async fn register_webhook(drydock: &Drydock<'_>) -> Result<()> {
-    let mut configuration = json!({
-        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
-        "metadata": {"name": AdmissionWebhook::EVICTIONS.configuration},
-        "webhooks": [{
-            "name": "eviction-bridge.drydock.local", "sideEffects": "None", "admissionReviewVersions": ["v1"],
-            "clientConfig": {"service": {"namespace": "drydock-system", "name": "drydock-controller"}},
-        }],
-    });
-    inject_path(&mut configuration);
-    drydock
-        .control_plane()
-        .admin()
-        .apply(&configuration.to_string())
-        .await
-        .map(drop)
-}
-
 pub(super) async fn measure(
     drydock: &Drydock<'_>,
     flags: &[&str],
@@ -54,7 +35,6 @@ pub(super) async fn measure(
     let mut row = |what: &str, goal, measured, beside: &[String]| {
         report.row(&format!("{nodes} nodes: {what}"), goal, measured, beside);
     };
-    register_webhook(drydock).await?;
     let mut command = drydock.command_of(Part::Controller);
     command.args(flags).arg("--kubeconfig").arg(&proxy.kubeconfig);
     let folder = drydock.control_plane().folder().path();
