@@ -1,7 +1,7 @@
 # Builds Drydock's images on any system with Docker. docker-bake.hcl has the command that builds and pushes all of them.
 #
 # Every command runs on the builder's own architecture and cross-compiles, so nothing is emulated.
-ARG RUST=1.95.0
+ARG RUST=1.100.1
 FROM --platform=$BUILDPLATFORM rust:$RUST-bookworm AS source
 ARG RUST
 # This overrides rust-toolchain.toml, which would make rustup download rustfmt and clippy.

@@ -23,7 +23,7 @@ system=$(uname -s)
 if [ "${1:-}" = go ]; then
   # Inside a module, an older Go may fetch the release that it names.
   cd tests/cluster/kwok
-  require Go 1.26 "the tests compile parts of their control plane; install it from https://go.dev/dl" go version
+  require Go 1.27 "the tests compile parts of their control plane; install it from https://go.dev/dl" go version
 else
   require Rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" "get rustup from https://rustup.rs, and run rustup toolchain install here" cargo --version
 fi

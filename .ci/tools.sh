@@ -18,14 +18,13 @@ command_of() {
     iproute2) echo ip ;;
     nftables) echo nft ;;
     ninja-build) echo ninja ;;
-    nodejs) echo node ;;
     protobuf-compiler) echo protoc ;;
     qemu-user) echo qemu-aarch64 ;;
     *) echo "$1" ;;
   esac
 }
 
-has cargo || { echo "tools: cargo is missing: install Rust 1.95 with rustup" >&2; exit 1; }
+has cargo || { echo "tools: cargo is missing: install Rust 1.100 with rustup" >&2; exit 1; }
 [ $# -gt 0 ] || set -- libclang-dev cmake ninja-build g++ make protobuf-compiler libprotobuf-dev python3
 packages=() commands=()
 for package in "$@"; do

@@ -12,11 +12,9 @@ updates:
   groups:
     crates: {update-types: [minor, patch]}
   ignore:
-  # Unoptimized builds link conda-forge's RocksDB and jemalloc, whose versions these crates must match: see storage/rocksdb/cargo.sh.
+  # Unoptimized builds link conda-forge's RocksDB, whose version these crates must match: see storage/rocksdb/cargo.sh.
   - {dependency-name: rocksdb}
   - {dependency-name: librocksdb-sys}
-  - {dependency-name: tikv-jemallocator}
-  - {dependency-name: tikv-jemalloc-sys}
 
 # The modules in tests/cluster and tests/clients/gitops are left out. Each builds a chosen release of another project's program,
 # which the tests need with the dependencies of that release.
@@ -27,9 +25,6 @@ updates:
   commit-message: {prefix: deps}
   groups:
     go: {patterns: ["*"]}
-  ignore:
-  # Their minor version is that of Kubernetes: see development/kubernetes-release.md.
-  - {dependency-name: k8s.io/*, update-types: ["version-update:semver-major", "version-update:semver-minor"]}
 
 # If an update changes the embedded page, CI fails until you run cli/ui/run.sh build and commit the result.
 - package-ecosystem: npm

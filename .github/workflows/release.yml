@@ -8,7 +8,7 @@ jobs:
   # A wrong tag or password fails here, and not after the build.
   settings:
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     permissions: {contents: read, packages: read}
     outputs:
       registry: ${{ steps.settings.outputs.registry }}
@@ -37,9 +37,9 @@ jobs:
       matrix:
         include:
         # Debian 12 decides which glibc the programs need.
-        - {os: linux, arch: amd64, runner: ubuntu-24.04, image: "rust:1.95.0-bookworm"}
-        - {os: linux, arch: arm64, runner: ubuntu-24.04, image: "rust:1.95.0-bookworm"}
-        - {os: windows, arch: amd64, runner: ubuntu-24.04, image: "rust:1.95.0-bookworm"}
+        - {os: linux, arch: amd64, runner: ubuntu-24.04, image: "rust:1.100.1-bookworm"}
+        - {os: linux, arch: arm64, runner: ubuntu-24.04, image: "rust:1.100.1-bookworm"}
+        - {os: windows, arch: amd64, runner: ubuntu-24.04, image: "rust:1.100.1-bookworm"}
         - {os: darwin, arch: amd64, runner: macos-15, image: ""}
         - {os: darwin, arch: arm64, runner: macos-15, image: ""}
     runs-on: ${{ matrix.runner }}
@@ -66,7 +66,7 @@ jobs:
   files:
     needs: [settings, programs]
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     env:
       PLATFORMS: linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
       REGISTRY: ${{ needs.settings.outputs.registry }}
@@ -86,7 +86,7 @@ jobs:
     if: github.event_name == 'push'
     needs: [settings, test, files]
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     # cosign signs with the workflow's identity, without a key.
     permissions: {contents: write, packages: write, id-token: write}
     steps:

@@ -9,7 +9,7 @@ permissions: {contents: read}
 jobs:
   search:
     runs-on: ubuntu-24.04
-    container: {image: "rust:1.95.0-bookworm", options: --init}
+    container: {image: "rust:1.100.1-bookworm", options: --init}
     steps:
     - uses: actions/checkout@v5
       with: {persist-credentials: false}

@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Real nodes need root, namespaces and the packages of Debian 12.
     container:
-      image: "rust:1.95.0-bookworm"
+      image: "rust:1.100.1-bookworm"
       options: --privileged --init
       volumes:
       # The nodes keep their containers in /tmp. containerd cannot mount an overlay on the overlay that is this container's root.

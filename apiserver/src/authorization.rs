@@ -182,7 +182,7 @@ pub fn attributes(info: &RequestInfo, query: &Query) -> Attributes {
         let selector = query
             .first(parameter)
             .filter(|text| selects && text.len() <= MAX_SELECTOR_BYTES);
-        let parsed = selector.map(parse).unwrap_or_default();
+        let parsed = selector.map_or_default(parse);
         if parsed.len() <= MAX_SELECTOR_TERMS {
             parsed
         } else {

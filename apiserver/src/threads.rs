@@ -309,7 +309,7 @@ mod tests {
             ("rocksdb:high", own + 10),
             ("rocksdb:low", own + 10),
         ] {
-            let found = ranks.get(name).map(Vec::as_slice).unwrap_or_default();
+            let found = ranks.get(name).map_or_default(Vec::as_slice);
             assert!(!found.is_empty(), "{name} is not among {ranks:?}");
             // Linux caps niceness at 19. The cap matters if this test itself runs under `nice`.
             let expected = expected.min(19);

@@ -465,8 +465,6 @@ pub struct PodFlags {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
@@ -480,10 +478,7 @@ mod tests {
             .get_subcommands()
             .filter(|command| !command.is_hide_set())
         {
-            let examples = command
-                .get_after_help()
-                .map(ToString::to_string)
-                .unwrap_or_default();
+            let examples = command.get_after_help().map_or_default(ToString::to_string);
             let name = format!("kubectl drydock {}", command.get_name());
             assert!(examples.contains(&name), "{name}: {examples}");
         }
@@ -493,8 +488,7 @@ mod tests {
     fn the_help_names_every_exit_code() {
         let help = ParsedArgs::command()
             .get_after_help()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+            .map_or_default(ToString::to_string);
         for (status, _) in crate::error::ExitStatus::ALL {
             let code = status.code();
             assert!(

@@ -100,7 +100,7 @@ fn wanted(before: &[String], last: &str) -> Completions {
 }
 
 fn about(command: &Command) -> String {
-    command.get_about().map(ToString::to_string).unwrap_or_default()
+    command.get_about().map_or_default(ToString::to_string)
 }
 
 /// The flag that `word` names, if that flag takes the next word as its value.
@@ -146,7 +146,7 @@ fn flags(program: &Command, command: Option<&Command>) -> Vec<(String, String)> 
         .chain(program.get_arguments());
     all.filter(|flag| !flag.is_hide_set())
         .filter_map(|flag| {
-            let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            let help = flag.get_help().map_or_default(ToString::to_string);
             Some((
                 format!("--{}", flag.get_long()?),
                 help.lines().next().unwrap_or_default().to_owned(),

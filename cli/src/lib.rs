@@ -60,7 +60,6 @@ use crate::args::{Command, ParsedArgs};
 use crate::error::{Error, ExitStatus};
 
 /// Runs the command, prints its output and any error, and returns an exit code from [`ExitStatus`].
-#[must_use]
 pub fn run(arguments: &[OsString]) -> ExitCode {
     if let Some((_, [command, words @ ..])) = arguments.split_first()
         && command == completion::COMMAND
@@ -106,9 +105,7 @@ fn exit_code(result: Result<(), Error>, program: Option<&ParsedArgs>) -> ExitCod
         error,
         Error::OutputClosed | Error::Blocked | Error::Unhealthy | Error::NotChecked | Error::NotDrained
     ) {
-        let same_cluster = program
-            .map(|program| program.connection.same_cluster())
-            .unwrap_or_default();
+        let same_cluster = program.map_or_default(|program| program.connection.same_cluster());
         let text = match command {
             Some(Command::Check(_) | Command::Preflight(_)) => {
                 error.with_advice_for_prediction(&same_cluster)

@@ -8,9 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 
 /// The names of the maintenances that the controller has recorded in the node's annotation.
 pub(crate) fn recorded_maintenances(node: &Node) -> Vec<String> {
-    release(node, Mark::Keep)
-        .map(|release| release.maintenances)
-        .unwrap_or_default()
+    release(node, Mark::Keep).map_or_default(|release| release.maintenances)
 }
 
 /// Whether `kubectl drydock release --force` has taken the node out of this maintenance.

@@ -7,14 +7,9 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-# Playwright needs Node.js 20. Debian 12 has 18, which is enough to build and to lint.
-has_recent_node() { command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'; }
-if ! has_recent_node && prebuilt=$(../../.ci/prebuilt.sh nodejs 22.22.3); then PATH=$prebuilt:$PATH; fi
-if [ "${1:-}" = driver ] && ! has_recent_node; then
-  echo "the browser test needs Node.js 20 or later with npm: put them or micromamba on the PATH" >&2
-  exit 1
-fi
-command -v npm >/dev/null || ../../.ci/tools.sh nodejs npm
+has_recent_node() { command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'; }
+if ! has_recent_node && prebuilt=$(../../.ci/prebuilt.sh nodejs 26.10.0); then PATH=$prebuilt:$PATH; fi
+has_recent_node || { echo "the web page needs Node.js 26 or later with npm: put them or micromamba on the PATH" >&2; exit 1; }
 # npm ci also fails if the lock file does not match package.json.
 if ! cat package.json package-lock.json | cmp -s - node_modules/.installed; then
   npm ci --include=dev --no-audit --no-fund --no-update-notifier --loglevel=error >&2

@@ -26,7 +26,7 @@ impl PackedText {
     }
 
     fn bytes(&self) -> Vec<u8> {
-        let base = self.0.base.as_ref().map(Self::bytes).unwrap_or_default();
+        let base = self.0.base.as_ref().map_or_default(Self::bytes);
         // Decompression cannot fail, because only `TextPacker` creates blocks.
         decompress_size_prepended_with_dict(&self.0.compressed, &base).unwrap_or_default()
     }

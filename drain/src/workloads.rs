@@ -163,7 +163,7 @@ impl WorkloadSummary {
                 .as_ref()
                 .and_then(|metadata| metadata.labels.clone()),
             controls_workload: false,
-            template_size: template.spec.as_ref().map(TemplateSize::of).unwrap_or_default(),
+            template_size: template.spec.as_ref().map_or_default(TemplateSize::of),
             has_scheduling_gates: template
                 .spec
                 .iter()

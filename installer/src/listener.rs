@@ -3,7 +3,6 @@
 //! Without keep-alive, kube-apiserver has no pooled connection that could outlast a pod of the stand-in.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -70,7 +69,7 @@ async fn exchange(
         async move {
             // Closing a connection with unread data resets it, and the client would lose the response.
             while let Some(Ok(_)) = body.frame().await {}
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let connection = http1::Builder::new()

@@ -1,7 +1,6 @@
 //! What the duties share: the client, the agent's Node, and what they tell each other.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -103,7 +102,7 @@ impl Agent {
         });
     }
 
-    pub(crate) async fn watch_node(&self) -> Infallible {
+    pub(crate) async fn watch_node(&self) -> ! {
         let api = Api::<Node>::all(self.watches.clone());
         let mut nodes = api.watcher(by_name(&self.node_name)).applied_objects().boxed();
         while let Some(node) = nodes.next().await {

@@ -1,7 +1,6 @@
 //! An API and a logind for tests.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -89,7 +88,7 @@ impl FakeApi {
                 let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
                 let (code, body) = api.respond(&head, body);
                 let response = http::Response::builder().status(code);
-                Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
+                Ok::<_, !>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
             }
         });
         let client = kube::Client::new(service, "default");

@@ -16,7 +16,6 @@ mod record;
 mod shutdown;
 mod static_pods;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::path::Path;
 use std::sync::Arc;
@@ -116,11 +115,9 @@ async fn with_logind(
     agent: &Agent,
     duty: Duty,
     socket: Option<&Path>,
-    run: impl AsyncFn(&Bus) -> Result<Infallible, Error>,
-) -> Infallible {
-    let Some(socket) = socket else {
-        return pending().await;
-    };
+    run: impl AsyncFn(&Bus) -> Result<!, Error>,
+) -> ! {
+    let Some(socket) = socket else { pending().await };
     loop {
         let Err(error) = async {
             let bus = Bus::connect(socket).await?;

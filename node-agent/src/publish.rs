@@ -1,7 +1,6 @@
 //! Keeps the agent's annotations and the reboot-required label of its Node up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +22,7 @@ const SENTINEL_INTERVAL: Duration = Duration::from_secs(5);
 /// After a write: the watch catches up, and a program that undoes the write causes no busy loop.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(agent: &Agent, pod: &str, sentinel: Option<&Path>) -> Infallible {
+pub(crate) async fn run(agent: &Agent, pod: &str, sentinel: Option<&Path>) -> ! {
     let (mut nodes, mut offers) = (agent.node.subscribe(), agent.offer.subscribe());
     loop {
         let is_required = sentinel.and_then(exists);

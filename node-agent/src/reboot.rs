@@ -1,6 +1,5 @@
 //! Reboots the node when a rollout has drained it for that, and no inhibitor blocks it.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
 /// Runs until logind stops responding.
-pub(crate) async fn run(agent: &Agent, logind: &impl Logind) -> Result<Infallible, Error> {
+pub(crate) async fn run(agent: &Agent, logind: &impl Logind) -> Result<!, Error> {
     let responds = async {
         loop {
             logind.until_shutting_down(true).await?;
@@ -40,7 +39,7 @@ pub(crate) async fn run(agent: &Agent, logind: &impl Logind) -> Result<Infallibl
 }
 
 /// Also runs before any drain, so that a rollout leaves a node in service while it could not be rebooted.
-async fn publish_inhibitors(agent: &Agent, logind: &impl Logind) -> Result<Infallible, Error> {
+async fn publish_inhibitors(agent: &Agent, logind: &impl Logind) -> Result<!, Error> {
     loop {
         check_inhibitors(agent, logind).await?;
         tokio::time::sleep(INHIBITOR_INTERVAL).await;
@@ -53,7 +52,7 @@ async fn check_inhibitors(agent: &Agent, logind: &impl Logind) -> Result<Option<
     Ok(blocker)
 }
 
-async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
+async fn follow_drains(agent: &Agent, logind: &impl Logind) -> ! {
     let drained_by = |record: &Record| -> Vec<Holder> {
         record
             .drainers()
@@ -63,7 +62,7 @@ async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
     };
     loop {
         agent.publish(|offer| &mut offer.rejection, None);
-        let holders = agent.record().as_ref().map(drained_by).unwrap_or_default();
+        let holders = agent.record().as_ref().map_or_default(drained_by);
         let follow_all = async {
             join_all(holders.iter().map(|one| follow(agent, logind, &one.name))).await;
             pending::<()>().await;

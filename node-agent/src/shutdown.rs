@@ -1,6 +1,5 @@
 //! Delays a shutdown of the machine until a maintenance has drained the node, and tidies up after the boot.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use drydock_client::nodeagent::{SHUTDOWN_ANNOTATION, SHUTDOWN_CONDITION};
@@ -36,11 +35,7 @@ const MAX_OUTAGE: Duration = Duration::from_secs(30);
 const TTL_SECONDS: i32 = 24 * 3600;
 
 /// Runs until logind stops responding.
-pub(crate) async fn run(
-    agent: &Agent,
-    logind: &impl Logind,
-    completes_after_boot: bool,
-) -> Result<Infallible, Error> {
+pub(crate) async fn run(agent: &Agent, logind: &impl Logind, completes_after_boot: bool) -> Result<!, Error> {
     let mut completion = Completion {
         after_boot: completes_after_boot,
         after_cancellation: false,
@@ -243,7 +238,7 @@ impl Completion {
     }
 }
 
-async fn keep_tidy(agent: &Agent, completion: Completion) -> Infallible {
+async fn keep_tidy(agent: &Agent, completion: Completion) -> ! {
     let mut nodes = agent.node.subscribe();
     loop {
         if let Err(error) = tidy(agent, completion).await {

@@ -7,9 +7,6 @@
 //!
 //! `cargo bench -p drydock-tests --bench commit_path`; the folder is on the disk of `TMPDIR`.
 #![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::panic,
     clippy::cast_precision_loss,
     clippy::disallowed_methods,
     reason = "a benchmark measures real time and prints a report"

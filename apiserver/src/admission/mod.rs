@@ -186,10 +186,7 @@ impl AdmissionChain {
     /// The kinds of webhook configurations and policies that are not yet loaded from kube-apiserver.
     #[must_use]
     pub fn not_loaded(&self) -> Vec<String> {
-        self.policy
-            .as_ref()
-            .map(ClusterPolicy::not_loaded)
-            .unwrap_or_default()
+        self.policy.as_ref().map_or_default(ClusterPolicy::not_loaded)
     }
 
     async fn review_unsafe_delete(

@@ -280,7 +280,7 @@ impl AuditTrail {
             stage: stage_name(stage),
             request_uri: &self.uri,
             verb: self.verb(),
-            user: self.user.as_deref().map(Into::into).unwrap_or_default(),
+            user: self.user.as_deref().map_or_default(Into::into),
             impersonated_user: self.impersonated.get().map(|user| (&**user).into()),
             source_ips: &self.addresses,
             user_agent: &self.agent,

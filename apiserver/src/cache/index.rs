@@ -104,7 +104,7 @@ impl Index {
         {
             return;
         }
-        let [old, new] = [old, new].map(|object| object.map(index_keys_of).unwrap_or_default());
+        let [old, new] = [old, new].map(|object| object.map_or_default(index_keys_of));
         for &index_key in old.difference(&new) {
             self.0.remove((index_key, key.as_str()));
         }

@@ -81,10 +81,7 @@ impl RequestState {
 
     /// The record to which audit annotations are added. If the request is not audited, the record discards them.
     pub(super) fn audit(&self) -> AuditRecord {
-        self.trail
-            .get()
-            .map(|trail| trail.record().clone())
-            .unwrap_or_default()
+        self.trail.get().map_or_default(|trail| trail.record().clone())
     }
 
     /// Records the message of a panic in this request.

@@ -10,7 +10,6 @@
 use std::{
     any::Any,
     collections::VecDeque,
-    convert::Infallible,
     fmt,
     pin::Pin,
     task::{Context, Poll},
@@ -337,8 +336,8 @@ impl RequestBody {
     }
 }
 
-impl From<Infallible> for Truncated {
-    fn from(never: Infallible) -> Self {
+impl From<!> for Truncated {
+    fn from(never: !) -> Self {
         match never {}
     }
 }

@@ -216,9 +216,7 @@ where
                     let close = header::HeaderValue::from_static("close");
                     response.headers_mut().insert(header::CONNECTION, close);
                 }
-                Ok::<_, std::convert::Infallible>(
-                    response.map(|body| activity.outgoing.track(body.with_guard(busy))),
-                )
+                Ok::<_, !>(response.map(|body| activity.outgoing.track(body.with_guard(busy))))
             }
         })
     };

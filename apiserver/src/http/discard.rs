@@ -116,7 +116,6 @@ async fn discard<B: Body<Data = Bytes> + Unpin>(mut body: B) {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use super::*;
 
@@ -125,12 +124,12 @@ mod tests {
 
     impl Body for Chunks<'_> {
         type Data = Bytes;
-        type Error = Infallible;
+        type Error = !;
 
         fn poll_frame(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
             if *self.0 == self.1 {
                 return Poll::Ready(None);
             }

@@ -61,7 +61,7 @@ impl UnsentBytes {
     fn take(&self, bytes: usize) {
         let left = |unsent: usize| Some(unsent.saturating_sub(bytes));
         // `Err` does not occur, because `left` always returns `Some`.
-        let before = match self.bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, left) {
+        let before = match self.bytes.try_update(Ordering::AcqRel, Ordering::Acquire, left) {
             Ok(before) | Err(before) => before,
         };
         if before >= UNSENT_BYTES && before.saturating_sub(bytes) < UNSENT_BYTES {

@@ -394,6 +394,5 @@ fn camel(version: &str) -> String {
     let mut characters = version.chars();
     characters
         .next()
-        .map(|first| first.to_uppercase().chain(characters).collect())
-        .unwrap_or_default()
+        .map_or_default(|first| first.to_uppercase().chain(characters).collect())
 }

@@ -169,9 +169,7 @@ fn hook_lines(session: &Session, hook: &EvictionHook) -> Vec<String> {
 /// there is no such list yet.
 fn as_requested(declared: Vec<Interceptor>, request: Option<&EvictionRequest>) -> Vec<Interceptor> {
     let stored = request.and_then(|request| request.status.as_ref());
-    let stored = stored
-        .map(|status| status.target_interceptors.as_slice())
-        .unwrap_or_default();
+    let stored = stored.map_or_default(|status| status.target_interceptors.as_slice());
     if stored.is_empty() {
         return declared;
     }

@@ -161,9 +161,7 @@ pub(crate) fn what_continues(program: &ParsedArgs) -> Option<String> {
         Command::Status(flags) if flags.watch => format!("cancel {}", flags.name.as_ref()?),
         Command::Evict(flags) if !flags.withdraw => {
             let namespace = program.connection.namespace.as_ref();
-            let namespace = namespace
-                .map(|name| format!(" --namespace={name}"))
-                .unwrap_or_default();
+            let namespace = namespace.map_or_default(|name| format!(" --namespace={name}"));
             format!("evict {}{namespace} --withdraw", flags.pods.join(" "))
         }
         Command::Rollout(command) => {

@@ -72,7 +72,7 @@ pub fn changes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<Str
                 .to_owned(),
         );
     }
-    let known = before.map(|before| before.hints(usize::MAX)).unwrap_or_default();
+    let known = before.map_or_default(|before| before.hints(usize::MAX));
     lines.extend(
         after
             .hints(usize::MAX)
@@ -166,7 +166,7 @@ fn interceptors(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<St
         let mut known = before.iter().flat_map(|before| &before.intercepted);
         if !known.any(|known| known.held == *blocker) {
             let timeout = expected_finish.filter(|_| hook_name(&blocker.reason).is_some());
-            let until = timeout.map(|at| format!(", timeout at {at}")).unwrap_or_default();
+            let until = timeout.map_or_default(|at| format!(", timeout at {at}"));
             let (name, message) = (
                 plain_names::interceptor(&blocker.reason),
                 without_printed_prefix(before, blocker),

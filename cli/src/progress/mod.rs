@@ -263,9 +263,7 @@ impl DrainSnapshot {
                         .count(),
                     left_alone: on_node().count() - left,
                     is_cordoned: is_cordoned(node),
-                    message: reported
-                        .map(|status| status.drain_message.clone())
-                        .unwrap_or_default(),
+                    message: reported.map_or_default(|status| status.drain_message.clone()),
                     name,
                 }
             })
@@ -431,11 +429,9 @@ impl DrainSnapshot {
             maintenance: maintenance.metadata.name.clone().unwrap_or_default(),
             stage: maintenance.spec.stage.clone(),
             reason: maintenance.spec.reason.clone(),
-            message: drain.map(|drain| drain.drain_message.clone()).unwrap_or_default(),
+            message: drain.map_or_default(|drain| drain.drain_message.clone()),
             is_drained: drained.is_some_and(|condition| condition.status == "True"),
-            outcome: drained
-                .map(|condition| condition.message.clone())
-                .unwrap_or_default(),
+            outcome: drained.map_or_default(|condition| condition.message.clone()),
             is_ending: maintenance.metadata.deletion_timestamp.is_some(),
             since: timestamp(maintenance.metadata.creation_timestamp.as_ref()),
             selected_nodes: count(status.selected_nodes).max(progress.len()),

@@ -6,7 +6,6 @@
 //! flight, releases the Lease and turns unready. If it has a webhook, it then keeps serving until its pod has left the Service.
 //! The next leader continues the work from the stored objects.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,7 +165,7 @@ impl Replica {
 
     /// Logs each time that the leader pauses because it cannot renew the Lease. Clears the leader metric during the pause, so
     /// that the alert for a missing leader covers pauses too.
-    async fn report_pauses(&self) -> Infallible {
+    async fn report_pauses(&self) -> ! {
         loop {
             self.context.metrics.set_leader(true);
             self.fence.until_closed().await;

@@ -53,8 +53,7 @@ struct NamespaceQuota {
 impl NamespaceQuota {
     fn debt(&self) -> Duration {
         self.paid_at
-            .map(|at| at.saturating_duration_since(Instant::now()))
-            .unwrap_or_default()
+            .map_or_default(|at| at.saturating_duration_since(Instant::now()))
     }
 
     fn charge(&mut self, price: Duration) {

@@ -543,7 +543,7 @@ impl Pod {
             .conditions
             .iter()
             .find(|condition| condition.is_ready())?;
-        Some(ready.since.as_ref().map(|time| time.0).unwrap_or_default())
+        Some(ready.since.as_ref().map_or_default(|time| time.0))
     }
 
     /// As [`Self::ready_since`], but also `None` if that time is in the far future, where it says nothing about the order of events.

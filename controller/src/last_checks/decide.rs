@@ -182,7 +182,7 @@ impl fmt::Display for EvictionBlocker {
                 f.write_str(&phrases::resumed_wait(hook, state))
             }
             Self::NewDoNotEvict(DoNotEvict { key, until, .. }) => {
-                let until = until.map(|at| format!(", or until {at:.0}")).unwrap_or_default();
+                let until = until.map_or_default(|at| format!(", or until {at:.0}"));
                 write!(
                     f,
                     "The pod was marked with {key} while its eviction was in progress. Waiting for the \

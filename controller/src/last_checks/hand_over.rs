@@ -195,11 +195,7 @@ pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -
     if needs_no_slot || entry.completion_time.is_some() {
         return Timestamp::MAX;
     }
-    let since = entry
-        .activation_time
-        .as_ref()
-        .map(|time| time.0)
-        .unwrap_or_default();
+    let since = entry.activation_time.as_ref().map_or_default(|time| time.0);
     since.checked_add(IDLE_INTERCEPTOR_TIME).unwrap_or(since)
 }
 

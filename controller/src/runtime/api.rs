@@ -345,7 +345,7 @@ pub fn status_patch<S: Serialize>(
     before: Option<&S>,
     after: &S,
 ) -> Option<StatusPatch> {
-    let (before, after) = (before.map(json_of).unwrap_or_default(), json_of(after));
+    let (before, after) = (before.map_or_default(json_of), json_of(after));
     let mut before = members(&before);
     let mut changes = BTreeMap::new();
     for (name, value) in members(&after) {

@@ -5,7 +5,6 @@ mod files;
 mod http1;
 
 use std::collections::{HashMap, VecDeque};
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -240,7 +239,7 @@ async fn serve_connection(
     if session.alpn_protocol() != Some(b"h2") {
         return Ok(http1::serve(stream, respond, || responder.is_in_service(), old_at, cancel).await?);
     }
-    let service = service_fn(move |request| respond(request).map(Ok::<_, Infallible>));
+    let service = service_fn(move |request| respond(request).map(Ok::<_, !>));
     let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)

@@ -341,9 +341,9 @@ impl PodAdviser<'_> {
 
     fn busy(&self) -> Vec<Advice> {
         let left = order::wait(self.facts).and_then(|wait| until(wait.until()?, self.facts.now));
-        let left = left
-            .map(|left| format!(" If the pod is still busy, its eviction is requested in {left}."))
-            .unwrap_or_default();
+        let left = left.map_or_default(|left| {
+            format!(" If the pod is still busy, its eviction is requested in {left}.")
+        });
         let mut advice = self.or_patch_maintenances(
             self.evict(text::EVICT_BUSY).risky(),
             "Or stop waiting for all busy pods of the drain, and lose their work for good:",
@@ -401,8 +401,7 @@ impl PodAdviser<'_> {
         match self.explanation.state {
             PodEvictionState::NotRequested | PodEvictionState::Canceled if self.awaits_drain() => {
                 let why = order::protected_neighbour(self.facts)
-                    .map(|pod| format!(": no eviction starts on this node while {pod} blocks the drain"))
-                    .unwrap_or_default();
+                    .map_or_default(|pod| format!(": no eviction starts on this node while {pod} blocks the drain"));
                 let first = with_command(
                     format!("The drain has not requested this pod's eviction yet{why}. See what the drain is waiting for:"),
                     format!("kubectl drydock explain nm/{}", self.maintenance()),

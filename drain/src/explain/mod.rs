@@ -279,7 +279,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
     let facts = &facts.without_outdated_request();
     let reference = facts.request.and_then(|request| request.spec.target.pod.as_ref());
     let pod_name = facts.pod.map_or_else(
-        || reference.map(|pod| pod.name.clone()).unwrap_or_default(),
+        || reference.map_or_default(|pod| pod.name.clone()),
         |pod| pod_fields::name(pod).to_owned(),
     );
     let metadata = facts.pod.map(|pod| &pod.metadata);
@@ -299,7 +299,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
     let mut explanation = Explanation {
         namespace,
         pod: pod_name,
-        node: facts.pod.map(pod_fields::node).unwrap_or_default().to_owned(),
+        node: facts.pod.map_or_default(pod_fields::node).to_owned(),
         workload: facts.pod.and_then(pod_fields::workload),
         state,
         request: facts.request.and_then(|request| request.metadata.name.clone()),

@@ -103,7 +103,7 @@ impl WorkloadRef {
     #[must_use]
     pub fn id(&self) -> u32 {
         let parts = [&self.namespace, &self.kind, &self.name].into_iter();
-        let bytes = parts.flat_map(|part| part.bytes().chain([b'/']));
+        let bytes = parts.flat_map(|part| part.bytes().chain(*b"/"));
         bytes.fold(0x811c_9dc5, |hash, byte| {
             (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
         })

@@ -132,9 +132,7 @@ impl CompletionWait {
                 )
             }
             Self::HookJob { until } => {
-                let until = until
-                    .map(|until| format!(" until {until:.0}"))
-                    .unwrap_or_default();
+                let until = until.map_or_default(|until| format!(" until {until:.0}"));
                 format!("The drain waits{until} for the pod to finish: it is labeled as the Job of a hook.")
             }
         }

@@ -172,7 +172,7 @@ impl<'a> QuotaAdmission<'a> {
         }
         let replacement = self.limits.with_defaults(size);
         let mut quotas = self.limits.quotas_of(&replacement);
-        let quota = quotas.find(|one| self.exceeds(one, &replacement, Some(pod).filter(|_| !is_surge)))?;
+        let quota = quotas.find(|one| self.exceeds(one, &replacement, (!is_surge).then_some(pod)))?;
         let name = quota.metadata.name.as_deref().unwrap_or_default();
         Some(format!("the ResourceQuota {name} allows no further pod"))
     }
@@ -196,8 +196,7 @@ impl<'a> QuotaAdmission<'a> {
         };
         let usage = evicted
             .filter(|pod| is_in_scope(quota, pod))
-            .map(QuotaUsage::of)
-            .unwrap_or_default();
+            .map_or_default(QuotaUsage::of);
         let (replacement, used) = (QuotaUsage::of(replacement), amounts(status.used.as_ref()));
         let freed = self.freed.get(&std::ptr::from_ref(quota));
         amounts(status.hard.as_ref()).iter().any(|(name, hard)| {

@@ -103,7 +103,7 @@ impl<'a> RunningPods<'a> {
         equivalence: &NodeEquivalence<'_>,
     ) -> CountedPods {
         let (mut few, mut crowds, owner) = (BTreeSet::new(), Vec::new(), &pod.metadata);
-        let replicas = Some(self.index.replicas(pod)).filter(|_| constraints.depend_on_pods());
+        let replicas = constraints.depend_on_pods().then(|| self.index.replicas(pod));
         match replicas.unwrap_or_default() {
             all if self.are_few(all.len()) => few.extend(all),
             _ => crowds.push(Crowd::Replicas {

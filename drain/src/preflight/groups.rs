@@ -307,9 +307,7 @@ fn count(
     HookGroup::count(&GroupInput {
         spec,
         members,
-        slots: group_pods
-            .map(|group_pods| group_pods.slots.as_slice())
-            .unwrap_or_default(),
+        slots: group_pods.map_or_default(|group_pods| group_pods.slots.as_slice()),
         replicas: group_pods.map_or(&unknown, |group_pods| &group_pods.replicas),
         now,
     })
@@ -349,11 +347,7 @@ fn member<'a>(
         uid: pod_fields::uid(pod),
         owner: group::owner(metadata).unwrap_or_default(),
         zone: capacity.node_of(pod).map(|node| group::zone(spec, node)),
-        created: metadata
-            .creation_timestamp
-            .as_ref()
-            .map(|time| time.0)
-            .unwrap_or_default(),
+        created: metadata.creation_timestamp.as_ref().map_or_default(|time| time.0),
         health: MemberHealth::new(
             metadata.deletion_timestamp.is_some(),
             pod_fields::is_ready(pod),

@@ -198,7 +198,7 @@ impl<'a> HookIndex<'a> {
                 let rivals = rivals.into_iter().filter_map(|one| Some(compiled.get(one)?.0));
                 let group_pods = hook.spec.effective_group().map(|_| {
                     let namespace = hooks::namespace(hook);
-                    let neighbours = pods.get(namespace).map(Vec::as_slice).unwrap_or_default();
+                    let neighbours = pods.get(namespace).map_or_default(Vec::as_slice);
                     let owners = owners
                         .entry(namespace)
                         .or_insert_with(|| Owners::new(facts, neighbours));

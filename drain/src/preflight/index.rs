@@ -85,7 +85,7 @@ impl<'a> SelectorIndex<'a> {
     #[must_use]
     pub fn of_selectors(objects: impl IntoIterator<Item = (&'a str, Option<&'a LabelSelector>)>) -> Self {
         let all = objects.into_iter();
-        let all = all.map(|(namespace, selector)| (namespace, selector.map(demands).unwrap_or_default()));
+        let all = all.map(|(namespace, selector)| (namespace, selector.map_or_default(demands)));
         Self::new(&all.collect::<Vec<_>>())
     }
 
@@ -191,7 +191,7 @@ impl<'a> PodLabelIndex<'a> {
     pub(super) fn replicas(&'a self, pod: &'a Pod) -> &'a [usize] {
         let key = pods::workload(&pod.metadata).map(|(kind, name)| (pod_fields::namespace(pod), kind, name));
         let found = key.and_then(|key| self.by_workload.get(&key));
-        found.map(Vec::as_slice).unwrap_or_default()
+        found.map_or_default(Vec::as_slice)
     }
 
     /// The positions of the pods with this label, in one namespace.
@@ -200,7 +200,7 @@ impl<'a> PodLabelIndex<'a> {
     }
 
     fn marked(&'a self, mark: Mark<'a>, namespace: Option<&str>) -> &'a [usize] {
-        let all = self.by_mark.get(&mark).map(Vec::as_slice).unwrap_or_default();
+        let all = self.by_mark.get(&mark).map_or_default(Vec::as_slice);
         let Some(namespace) = namespace else { return all };
         let of = |pod: &usize| self.at(*pod).map(PodSummary::namespace);
         let start = all.partition_point(|pod| of(pod) < Some(namespace));

@@ -170,11 +170,7 @@ impl PodPacker {
             metadata: Arc::clone(&self.last),
             is_terminal: pod_fields::is_terminal(pod),
             uid: pod_fields::uid(pod).into(),
-            created: whole
-                .creation_timestamp
-                .as_ref()
-                .map(|time| time.0)
-                .unwrap_or_default(),
+            created: whole.creation_timestamp.as_ref().map_or_default(|time| time.0),
             priority: priority(pod),
             requests,
             anti_affinity: self.last_anti_affinity.clone(),

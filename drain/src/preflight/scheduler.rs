@@ -73,7 +73,7 @@ pub(super) enum Destination<'a> {
 }
 
 fn constraints(pod: &Pod) -> Constraints {
-    pod.spec.as_ref().map(Constraints::of).unwrap_or_default()
+    pod.spec.as_ref().map_or_default(Constraints::of)
 }
 
 /// The pod can preempt only pods whose priority is below the returned value.
@@ -405,8 +405,7 @@ impl<'a> ReplacementScheduler<'a> {
             topology: layout
                 .as_ref()
                 .filter(|_| constraints.has_spread())
-                .map(|layout| Topology::new(&constraints, &pod.metadata, layout))
-                .unwrap_or_default(),
+                .map_or_default(|layout| Topology::new(&constraints, &pod.metadata, layout)),
         };
         let mut neighbors = self.nodes.neighbors(&view, &sample, is_surge, next.as_ref());
         match self.first_fit(&attempt, &neighbors) {

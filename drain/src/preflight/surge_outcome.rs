@@ -92,7 +92,7 @@ impl SurgeOutcome {
                 ABORT_AFTER.as_secs()
             )),
             Self::TimesOut(why, cause) => {
-                let cause = cause.map(|cause| format!(", since {cause}")).unwrap_or_default();
+                let cause = cause.map_or_default(|cause| format!(", since {cause}"));
                 unschedulable(format!(
                     "The eviction waits up to the surge timeout{cause}: {why}."
                 ))

@@ -17,7 +17,7 @@ pub(super) fn respond(request: &Parts) -> Response<String> {
         });
         (StatusCode::SERVICE_UNAVAILABLE, Some(status))
     });
-    let mut response = Response::new(body.map(|body| body.to_string()).unwrap_or_default());
+    let mut response = Response::new(body.map_or_default(|body| body.to_string()));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -77,7 +77,7 @@ fn merge_items(list: &List, live: &mut Value, config: &Value) -> Result<(), Type
     if config.is_empty() {
         return Ok(());
     }
-    let live_items = live.as_array_mut().map(std::mem::take).unwrap_or_default();
+    let live_items = live.as_array_mut().map_or_default(std::mem::take);
     let config_elements = elements(list, config)?;
     let positions: BTreeMap<&PathElement, usize> = config_elements.iter().zip(0..).collect();
     let shared: Vec<Option<usize>> = elements(list, &live_items)?

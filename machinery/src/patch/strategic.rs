@@ -351,7 +351,7 @@ impl MergedList<'_> {
             let old = at.get(id).and_then(|position| merged.get_mut(*position));
             match (item, old) {
                 (Value::Object(item), Some(old)) => {
-                    let members = old.as_object_mut().map(std::mem::take).unwrap_or_default();
+                    let members = old.as_object_mut().map_or_default(std::mem::take);
                     *old = Value::Object(merge_map(members, item, place)?);
                 }
                 (_, Some(_)) => {}

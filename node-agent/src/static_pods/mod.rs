@@ -5,7 +5,6 @@
 mod manifests;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +32,7 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(agent: &Arc<Agent>, manifests: Manifests) -> Infallible {
+pub(crate) async fn run(agent: &Arc<Agent>, manifests: Manifests) -> ! {
     let (feed, manifests) = (Feed::new(STATIC_POD_INTERCEPTOR), Arc::new(manifests));
     let turns = feed.run(agent.client.clone(), None, {
         let (agent, manifests) = (Arc::clone(agent), Arc::clone(&manifests));
@@ -72,7 +71,7 @@ async fn stop(agent: &Agent, manifests: &Manifests, turn: &Turn, pod: &str) -> R
 }
 
 /// Feeds the requests of the node's targeted static pods, and no others.
-async fn follow_requests(agent: &Agent, feed: &Feed) -> Infallible {
+async fn follow_requests(agent: &Agent, feed: &Feed) -> ! {
     let mut current: HashMap<String, Arc<EvictionRequest>> = HashMap::new();
     let (mut nodes, mut offers) = (agent.node.subscribe(), agent.offer.subscribe());
     loop {
@@ -138,7 +137,7 @@ async fn read_request(agent: &Agent, record: &Record, pod: &str) -> Result<Targe
 }
 
 /// Offers the pods of the directory, and puts manifests back when it is time.
-async fn keep_directory(agent: &Agent, manifests: &Manifests) -> Infallible {
+async fn keep_directory(agent: &Agent, manifests: &Manifests) -> ! {
     let mut nodes = agent.node.subscribe();
     let mut last_contact = Instant::now();
     let mut last_scan = None;

@@ -74,7 +74,7 @@ impl<'a> Dependents<'a> {
     ) -> Vec<Write> {
         let of = |uid| {
             let found = self.by_owner.get(&(text(owner, "/metadata/namespace"), uid));
-            found.map(Vec::as_slice).unwrap_or_default()
+            found.map_or_default(Vec::as_slice)
         };
         let (dependents, orphans) = (of(text(owner, "/metadata/uid")), of(""));
         if is_terminating(owner) {

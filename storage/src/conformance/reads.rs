@@ -5,10 +5,7 @@ use crate::{At, Key, KeyRange, Page, Revision, Scan, Store, StoreError};
 
 /// The start of the next page.
 fn last_key(scan: &Scan) -> String {
-    scan.entries
-        .last()
-        .map(|(key, _)| key.to_string())
-        .unwrap_or_default()
+    scan.entries.last().map_or_default(|(key, _)| key.to_string())
 }
 
 /// It has no keys, now and at its first revision.

@@ -327,8 +327,7 @@ async fn check_prefix(members: &Members, keys: &Keyspace, purpose: Purpose) -> R
     let call = |mut connection: Connection| async move {
         let (start, end) = range
             .as_ref()
-            .map(|range| (range.start.clone(), range.end.clone()))
-            .unwrap_or_default();
+            .map_or_default(|range| (range.start.clone(), range.end.clone()));
         // At the revision of the get: another server may write the first object just now.
         let options = GetOptions::new()
             .with_range(end)

@@ -204,7 +204,7 @@ async fn run_step<S: Store>(store: &S, step: &Step, model: &MemoryStore, unique:
                 At::Exactly(Revision(current.0.saturating_add_signed(-back)))
             });
             let page = Page {
-                after: after.map(|number| key(number).to_string()).unwrap_or_default(),
+                after: after.map_or_default(|number| key(number).to_string()),
                 limit: *limit,
                 ..Page::default()
             };

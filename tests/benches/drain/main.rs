@@ -54,7 +54,6 @@
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
-    clippy::print_stdout,
     clippy::cast_precision_loss,
     reason = "a benchmark measures real time and prints a report"
 )]

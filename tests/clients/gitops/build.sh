@@ -8,7 +8,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/clients
-command -v go >/dev/null || { echo "clients: Go is missing; install Go 1.26 or newer (https://go.dev/dl)" >&2; exit 1; }
+command -v go >/dev/null || { echo "clients: Go is missing; install Go 1.27 or newer (https://go.dev/dl)" >&2; exit 1; }
 [ $# -gt 0 ] || set -- argo-cd controller flux flux-health kustomize
 
 export GOWORK=off CGO_ENABLED=0

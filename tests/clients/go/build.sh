@@ -17,7 +17,7 @@ case $program in
   *) package=./$program depth=9 ;;
 esac
 cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/clients
-command -v go >/dev/null || { echo "clients: Go is missing; install Go 1.26 or newer (https://go.dev/dl)" >&2; exit 1; }
+command -v go >/dev/null || { echo "clients: Go is missing; install Go 1.27 or newer (https://go.dev/dl)" >&2; exit 1; }
 
 export GOWORK=off CGO_ENABLED=0 GOFLAGS=-trimpath
 

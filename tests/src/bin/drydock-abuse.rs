@@ -11,7 +11,6 @@
 //!
 //! Prints how the honest client fared, and exits with 1 if a request of it failed, its watch ended, it was too slow, a health
 //! check was too slow, or the server took too much memory.
-#![expect(clippy::print_stdout, reason = "a command line tool")]
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -17,7 +17,6 @@
 //! ```
 //!
 //! Exits with 1 when a rule was broken.
-#![expect(clippy::print_stdout, reason = "a command line tool")]
 
 use std::process::ExitCode;
 

@@ -6,7 +6,6 @@
 //! other's objects.
 
 #![expect(
-    clippy::indexing_slicing,
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
     clippy::similar_names,

@@ -73,7 +73,7 @@ impl Histogram {
 }
 
 fn bucket_of(nanos: u64) -> usize {
-    let bits = u64::BITS - nanos.leading_zeros();
+    let bits = nanos.bit_width();
     let shift = bits.saturating_sub(STEPS_LOG2 + 1);
     let bucket = (u64::from(shift) << STEPS_LOG2) + (nanos >> shift);
     usize::try_from(bucket).unwrap_or(usize::MAX)

@@ -1,5 +1,4 @@
 //! The report of a benchmark: a table of rows with goals.
-#![expect(clippy::print_stdout, reason = "a benchmark prints its report")]
 
 use std::fmt;
 use std::time::Duration;

@@ -11,7 +11,7 @@ fn what_cannot_work_is_named_before_the_build() -> Result<()> {
     for (target, program, script, expected) in [
         ("run", "uname", "echo Darwin", "need Linux"),
         ("demo", "cargo", "echo cargo 1.85.0", "this is 1.85"),
-        ("test", "go", "exit 127", "Go 1.26 is missing"),
+        ("test", "go", "exit 127", "Go 1.27 is missing"),
         ("test", "go", "echo go version go1.9.8", "this is 1.9"),
     ] {
         let directory = tempfile::tempdir()?;

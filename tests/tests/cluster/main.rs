@@ -3,7 +3,6 @@
 //! `DRYDOCK_KUBERNETES_VERSION` chooses the release of Kubernetes.
 
 #![expect(
-    clippy::indexing_slicing,
     clippy::similar_names,
     reason = "tests fail by panicking, also where JSON has another shape"
 )]

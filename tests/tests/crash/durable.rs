@@ -50,6 +50,7 @@ fn library() -> &'static Path {
         let path = folder.path().join("synced_image.so");
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("power/synced_image.c");
         let built = Command::new("cc")
+            .arg("-std=gnu2x") // C23, under the name that Debian 12's GCC also knows.
             .args(["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror", "-o"])
             .args([&path, &source])
             .args(["-ldl", "-pthread"])

@@ -8,13 +8,6 @@
 //! - [`full`]: files that cannot grow.
 //! - [`regressions`]: data loss bugs of other stores.
 //! - [`faults`]: failures of a write or of the mark, without a crash.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    reason = "tests"
-)]
 
 mod backups;
 mod child;

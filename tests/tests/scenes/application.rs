@@ -1,6 +1,5 @@
 //! The pods of a scene: a kubelet for them, their answers to HTTP hooks, and the work of hooks' Jobs.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -208,7 +207,7 @@ async fn run_member(trial: &Trial<'_>, present: &State, pod: &Value, app: &App) 
 }
 
 /// Starts, runs and stops the pods that kwok leaves alone.
-pub(crate) async fn kubelet(trial: &Trial<'_>) -> Result<Infallible> {
+pub(crate) async fn kubelet(trial: &Trial<'_>) -> Result<!> {
     loop {
         let present = trial.history.present();
         for pod in present.all("Pod") {
@@ -282,7 +281,7 @@ async fn answer(trial: &Trial<'_>, received: &str) -> Result<(u16, u8)> {
 }
 
 /// Answers for all pods. A controller that is killed hangs up at any point.
-pub(crate) async fn serve(trial: &Trial<'_>, listener: &Listener) -> Result<Infallible> {
+pub(crate) async fn serve(trial: &Trial<'_>, listener: &Listener) -> Result<!> {
     loop {
         let (mut stream, _) = listener.accept().await?;
         if let Ok(Ok(received)) = timeout(TIMEOUT, receive(&mut stream)).await {

@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -135,10 +134,7 @@ impl Record {
 }
 
 fn last_state(timeline: &[(Change, State)]) -> State {
-    timeline
-        .last()
-        .map(|(_, state)| state.clone())
-        .unwrap_or_default()
+    timeline.last().map_or_default(|(_, state)| state.clone())
 }
 
 pub(crate) struct History {
@@ -157,7 +153,7 @@ impl History {
     }
 
     /// Records a collection, whose path ends with a query. A watch that ends is continued without a gap.
-    pub(crate) async fn follow(&self, caller: &Caller, path: String) -> Result<Infallible> {
+    pub(crate) async fn follow(&self, caller: &Caller, path: String) -> Result<!> {
         let mut since = String::new();
         loop {
             let path = format!("{path}&watch=true&allowWatchBookmarks=true&resourceVersion={since}");

@@ -1,7 +1,6 @@
 //! What kube-apiserver does and standalone mode does not: the webhook of the bridge, quotas, a policy, and bindings.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ where
         let ((near, far), respond) = (tokio::io::duplex(1 << 16), respond.clone());
         let service = service_fn(move |request| {
             let response = respond(request);
-            async move { Ok::<_, Infallible>(response.await) }
+            async move { Ok::<_, !>(response.await) }
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
         tokio::spawn(

@@ -12,7 +12,6 @@
 // The future of a request through the whole server is nested deeply.
 #![recursion_limit = "256"]
 #![expect(
-    clippy::indexing_slicing,
     clippy::similar_names,
     reason = "tests fail by panicking, also where JSON has another shape"
 )]

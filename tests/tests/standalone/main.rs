@@ -1,10 +1,5 @@
 //! Tests of standalone mode: the main use cases in seconds, without a cluster and without Go.
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "tests fail by panicking, also where JSON has another shape"
-)]
-
 mod abuse;
 mod backups;
 mod conformance;

@@ -26,7 +26,7 @@ async fn names(served: &Served, line: &str, object: &Value, code: u16) -> Vec<St
     found.sort_by_key(|span| span.start_time_unix_nano);
     let name_of = |id: &[u8]| {
         let parent = found.iter().find(|span| span.span_id == id);
-        parent.map(|span| span.name.clone()).unwrap_or_default()
+        parent.map_or_default(|span| span.name.clone())
     };
     let inside = found.iter().filter(|span| !span.parent_span_id.is_empty());
     inside

@@ -103,7 +103,7 @@ struct AccessStatus {
 }
 
 fn status<T: for<'de> Deserialize<'de>>(mut review: Value) -> Result<T, HostError> {
-    let status = review.get_mut("status").map(Value::take).unwrap_or_default();
+    let status = review.get_mut("status").map_or_default(Value::take);
     serde_json::from_value(status).map_err(|error| HostError::Unreachable(Arc::new(error)))
 }
 

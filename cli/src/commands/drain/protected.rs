@@ -114,10 +114,7 @@ mod tests {
                 hooks: typed(&hooks).unwrap(),
                 ..ClusterFacts::default()
             };
-            let text = refuse(&facts)
-                .err()
-                .map(|error| error.to_string())
-                .unwrap_or_default();
+            let text = refuse(&facts).err().map_or_default(|error| error.to_string());
             let named: Vec<&str> = text
                 .split([' ', ',', '\n'])
                 .filter_map(|word| word.strip_prefix("shop/"))

@@ -156,8 +156,7 @@ impl NodeRow {
             time(&self.action_end_time),
             self.action_result
                 .as_ref()
-                .map(ActionResult::to_string)
-                .unwrap_or_default(),
+                .map_or_default(ActionResult::to_string),
             change(
                 |one| &one.boot_id,
                 if is_wide { usize::MAX } else { BOOT_ID_WIDTH },
@@ -204,11 +203,7 @@ fn members(rollout: &NodeRollout) -> Vec<NodeRow> {
 impl RolloutRecord {
     /// `nodes` are all nodes of the cluster, or none if they cannot be read.
     pub(crate) fn of(rollout: &NodeRollout, nodes: &[Node]) -> Self {
-        let counts = rollout
-            .status
-            .as_ref()
-            .map(|status| status.counts)
-            .unwrap_or_default();
+        let counts = rollout.status.as_ref().map_or_default(|status| status.counts);
         let mut rows = members(rollout);
         let unlisted = usize::try_from(counts.total)
             .unwrap_or_default()
@@ -259,10 +254,7 @@ impl RolloutRecord {
             "NOTE",
         ];
         let rows: Vec<_> = self.nodes.iter().map(|row| row.cells(is_wide)).collect();
-        let unlisted = self
-            .describe_unlisted()
-            .map(|text| text + "\n")
-            .unwrap_or_default();
+        let unlisted = self.describe_unlisted().map_or_default(|text| text + "\n");
         format!("{}\n{}{unlisted}", self.heading(), table(&header, &rows))
     }
 

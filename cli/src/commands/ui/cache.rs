@@ -228,8 +228,7 @@ impl Cached for Lean<EvictionRequest> {
                 .map(|one| one.message.as_str())
                 .filter(|message| !message.is_empty() && !phrases::is_rejection(message))
                 .or(stay.as_deref())
-                .map(short)
-                .unwrap_or_default(),
+                .map_or_default(short),
             blocked: blocked.map(|one| Blocked {
                 reason: one.reason.clone(),
                 since: Some(blocked_since(&status, one)),

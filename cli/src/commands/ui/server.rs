@@ -1,6 +1,5 @@
 //! The web page's HTTP server, which listens only on loopback.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -40,7 +39,7 @@ impl Server {
     pub(crate) async fn serve(&self, respond: impl AsyncFn(Query) -> Response<String>) {
         let respond = &respond;
         let service = service_fn(move |request| async move {
-            Ok::<_, Infallible>(match route(&request, &self.token) {
+            Ok::<_, !>(match route(&request, &self.token) {
                 Route::Fixed(response) => response,
                 Route::Query(query) => respond(query).await,
             })

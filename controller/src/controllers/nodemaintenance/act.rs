@@ -297,8 +297,7 @@ impl PlanExecutor {
                     .and_then(|first| find_maintenance(observed, &first.name))
                     .map(|one| one.spec.reason.as_str())
                     .filter(|reason| !reason.is_empty())
-                    .map(|reason| format!(" ({reason})"))
-                    .unwrap_or_default();
+                    .map_or_default(|reason| format!(" ({reason})"));
                 let text = format!("Cordoned for maintenance {}{reason}.", record.names());
                 EventContent::normal("MaintenanceStarted", "Cordon", text)
             }

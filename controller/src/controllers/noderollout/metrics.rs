@@ -158,11 +158,7 @@ fn encode_outcomes(rollouts: &[Arc<NodeRollout>], encoder: &mut DescriptorEncode
     );
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for rollout in rollouts {
-        let counts = rollout
-            .status
-            .as_ref()
-            .map(|status| status.counts)
-            .unwrap_or_default();
+        let counts = rollout.status.as_ref().map_or_default(|status| status.counts);
         for (outcome, count) in [
             ("Pending", counts.pending),
             ("Active", counts.active),

@@ -285,7 +285,7 @@ impl NodeDetails {
         let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
         Self {
             version: node.metadata.resource_version.clone(),
-            kernel_boot_id: info.map(|info| info.boot_id.clone()).unwrap_or_default(),
+            kernel_boot_id: info.map_or_default(|info| info.boot_id.clone()),
             userspace_boot_id: userspace_boot_id(node),
             kubelet_version: version(info.map(|info| &info.kubelet_version)),
             kernel_version: version(info.map(|info| &info.kernel_version)),

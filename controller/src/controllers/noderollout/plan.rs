@@ -181,7 +181,7 @@ fn run<'a>(
     let is_running = !is_deleting(rollout) && !is_restored(rollout);
     if is_running && rollout.spec.action.job.is_some() && status.job_template_hash.is_empty() {
         let template = pass.template(rollout).ok().and_then(Result::ok);
-        status.job_template_hash = template.map(template_hash).unwrap_or_default();
+        status.job_template_hash = template.map_or_default(template_hash);
     }
     let decision = is_running
         .then(|| start_nodes(pass, limits, pool, &mut status, &mut plan.events).ok())

@@ -147,10 +147,7 @@ impl Register for Flags {
         record::register(registry);
         exemptions::register(registry, items(&self.eviction_bridge_unprotected_managers));
         let deadline = self.eviction_bridge_deadline.filter(|_| self.eviction_bridge);
-        registry.lease_annotation(
-            DEADLINE_ANNOTATION,
-            deadline.map(|it| it.to_string()).unwrap_or_default(),
-        );
+        registry.lease_annotation(DEADLINE_ANNOTATION, deadline.map_or_default(|it| it.to_string()));
         let namespace = self.self_test_namespace().filter(|_| self.eviction_bridge);
         self_test::register(
             registry,

@@ -101,11 +101,8 @@ pub(super) fn request_update(
     let is_trusted = |seconds: &i64| options.client_names.is_some() || *seconds >= own_grace;
     new_attempt.grace_period_seconds = review.grace_period_seconds.filter(is_trusted);
 
-    let before = stored
-        .as_ref()
-        .map(|stored| stored.deadlines.clone())
-        .unwrap_or_default();
-    let deadlines = drain.map(|drain| drain.deadlines.clone()).unwrap_or_default();
+    let before = stored.as_ref().map_or_default(|stored| stored.deadlines.clone());
+    let deadlines = drain.map_or_default(|drain| drain.deadlines.clone());
     // Keep the stored deadlines if this attempt is admitted and has no deadline: none is computed for a pod that waits for
     // nothing. Also keep a drain's deadlines if the caller is the descheduler, whose deadlines ignore the time limit from
     // `--eviction-bridge-deadline`.

@@ -442,7 +442,7 @@ struct Endless;
 
 impl Body for Endless {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn poll_frame(
         self: std::pin::Pin<&mut Self>,

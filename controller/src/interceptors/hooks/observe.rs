@@ -262,7 +262,7 @@ impl HookPodBuilder<'_> {
             owner: owner(pod).unwrap_or_default().into_owned(),
             node: pod.spec.node_name.clone().unwrap_or_default(),
             zone: node.map(|node| group::zone(&self.hook.spec, &node).to_owned()),
-            created: pod.creation_timestamp().map(|time| time.0).unwrap_or_default(),
+            created: pod.creation_timestamp().map_or_default(|time| time.0),
             health: MemberHealth::new(pod.is_terminating(), pod.is_ready(), pod.is_pending()),
             is_stuck: pod.unschedulable().is_some() || pod.status.work == ContainerActivity::Stuck,
             is_selected: observed.selected.contains(pod.uid()),
@@ -283,10 +283,8 @@ impl HookPodBuilder<'_> {
                     .any(|(budget, _)| holds_disruption(budget, pod.name())),
             awaits_update: has_turn && self.awaits_update(pod),
             job: job_of(self.hook, pod).map(str::to_owned),
-            budgets: request.map(|_| self.budgets(pod)).unwrap_or_default(),
-            request: request
-                .map(|request| self.request(request, pod, has_turn))
-                .unwrap_or_default(),
+            budgets: request.map_or_default(|_| self.budgets(pod)),
+            request: request.map_or_default(|request| self.request(request, pod, has_turn)),
         }
     }
 

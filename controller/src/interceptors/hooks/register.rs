@@ -126,8 +126,7 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
 /// that node is replaced.
 fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     let progress = |node: &Node| (is_drained(node), is_draining(node));
-    let [before, after] =
-        [&change.old, &change.new].map(|node| node.as_deref().map(progress).unwrap_or_default());
+    let [before, after] = [&change.old, &change.new].map(|node| node.as_deref().map_or_default(progress));
     if after > before {
         for hook in reconciler.runner.context.stores.hooks.all() {
             if slots(&hook).iter().any(|slot| !slot.job.is_empty()) {

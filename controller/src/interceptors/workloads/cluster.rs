@@ -59,8 +59,7 @@ impl<F: WorkloadFacts> WatchedKind<F> {
     pub(super) fn in_namespace(&self, namespace: &str) -> Vec<Arc<Slim<F>>> {
         self.store
             .as_ref()
-            .map(|store| store.in_namespace(namespace))
-            .unwrap_or_default()
+            .map_or_default(|store| store.in_namespace(namespace))
     }
 
     pub(super) fn has_opt_in(&self, namespace: &str) -> bool {

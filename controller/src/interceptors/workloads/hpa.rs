@@ -128,7 +128,7 @@ fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
         None => undo(&hpa),
         Some(after) if before.as_ref() == Some(&after) => None,
         Some(after) => {
-            let added = &after.pods - &before.map(|raise| raise.pods).unwrap_or_default();
+            let added = &after.pods - &before.map_or_default(|raise| raise.pods);
             Some(WorkloadWrite::new(
                 &hpa.metadata,
                 WorkloadChange::Autoscaler(after.patch(&hpa.metadata)),

@@ -188,15 +188,12 @@ impl WorkloadPod {
         Self {
             name: pod.name().to_owned(),
             uid: pod.uid().to_owned(),
-            owner: controller(&pod.metadata)
-                .map(|owner| owner.uid.clone())
-                .unwrap_or_default(),
+            owner: controller(&pod.metadata).map_or_default(|owner| owner.uid.clone()),
             created: pod
                 .metadata
                 .creation_timestamp
                 .as_ref()
-                .map(|time| time.0)
-                .unwrap_or_default(),
+                .map_or_default(|time| time.0),
             bound_at: pod.bound_at,
             ready_since: pod.ready_since(),
             unschedulable: pod.unschedulable().map(str::to_owned),

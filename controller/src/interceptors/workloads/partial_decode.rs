@@ -19,7 +19,7 @@ pub(super) fn deployment<'de, D: Deserializer<'de>>(object: D) -> Result<apps::D
             min_ready_seconds: sent.spec.min_ready_seconds,
             paused: sent.spec.paused,
             strategy: sent.spec.strategy,
-            template: sent.spec.template.map(Into::into).unwrap_or_default(),
+            template: sent.spec.template.map_or_default(Into::into),
             ..apps::DeploymentSpec::default()
         },
         status: sent.status,

@@ -87,8 +87,7 @@ impl WorkloadLookup {
     pub(crate) fn outdated_pods(&self, pods: &[Arc<Pod>], since: Timestamp, now: Timestamp) -> Vec<String> {
         self.0
             .get()
-            .map(|cluster| outdated::pods(cluster, pods, since, now))
-            .unwrap_or_default()
+            .map_or_default(|cluster| outdated::pods(cluster, pods, since, now))
     }
 
     /// Whether an operator manages the pod. See [`history::has_operator`].
@@ -129,8 +128,7 @@ impl WorkloadLookup {
             cluster
                 .owners(pod)
                 .last()
-                .map(|owner| cluster.pods(&owner))
-                .unwrap_or_default()
+                .map_or_default(|owner| cluster.pods(&owner))
         };
         let needs_request =
             end == SurgeResult::NotReady && may_be_counted(&cluster.context.stores, pod, &replicas());

@@ -108,7 +108,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, connections: Arc<AtomicU
                 } else {
                     Full::new(Bytes::from("{}")).boxed_unsync()
                 };
-                async { Ok::<_, std::convert::Infallible>(Response::new(body)) }
+                async { Ok::<_, !>(Response::new(body)) }
             });
             let stream = TokioIo::new(stream);
             // Ignore errors of the connection, since the client may close it at any time.

@@ -5,7 +5,6 @@
 //! retry, and the webhook fails open. So the server announces a close by `Connection: close` on a response, and its idle timeout
 //! is longer than Go's.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -70,7 +69,7 @@ pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
                     .insert(CONNECTION, HeaderValue::from_static("close"));
             }
             stage.send_replace(Stage::Idle { was_read_request });
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     // Disable hyper's header timeout, which would count idle time too. The loop below enforces the timeouts.

@@ -59,7 +59,7 @@ static BY_NAME: LazyLock<HashMap<&str, Vec<(Function, Call)>>> = LazyLock::new(|
 
 /// Whether a function of this name can be called like this.
 pub(super) fn exists(name: &str, member: bool, arguments: usize) -> bool {
-    let entries = BY_NAME.get(name).map(Vec::as_slice).unwrap_or_default();
+    let entries = BY_NAME.get(name).map_or_default(Vec::as_slice);
     entries.iter().any(|((_, style, least, most), _)| {
         let fits = match style {
             Style::Global => !member,
@@ -81,7 +81,7 @@ pub(super) fn namespaced(target: &IdedExpr, function: &str) -> Option<String> {
 
 /// Calls a function.
 pub(super) fn call(name: &str, arguments: &[Value], meter: &mut Meter<'_>) -> Outcome {
-    let entries = BY_NAME.get(name).map(Vec::as_slice).unwrap_or_default();
+    let entries = BY_NAME.get(name).map_or_default(Vec::as_slice);
     let mut outcome = Err(no_overload(name, arguments));
     for (_, call) in entries {
         outcome = call(name, arguments, meter);

@@ -67,7 +67,7 @@ mod tests {
             (v1alpha1::VERSION, json!({"interceptors": interceptors})),
             (evacuation::VERSION, json!({"evacuators": evacuators})),
         ] {
-            assert!(to_hub(&version, json!({"spec": spec}), None)["status"] == expected);
+            assert_eq!(to_hub(&version, json!({"spec": spec}), None)["status"], expected);
         }
     }
 
@@ -76,7 +76,7 @@ mod tests {
         let requesters = long(|n| json!({"name": format!("n{n}"), "hidden": n}));
         let stored = json!({"spec": {"requesters": requesters}});
         let sent = json!({"spec": {"requesters": named()}});
-        assert!(to_hub(&v1alpha1::VERSION, sent, Some(&stored)) == stored);
+        assert_eq!(to_hub(&v1alpha1::VERSION, sent, Some(&stored)), stored);
     }
 
     #[test]
@@ -84,7 +84,10 @@ mod tests {
         let stored = json!({"spec": {"requesters": named()}});
         let finalizers = long(|n| json!(format!("{}n{n}", evacuation::INSTIGATOR_PREFIX)));
         let sent = json!({"metadata": {"finalizers": finalizers}});
-        assert!(to_hub(&evacuation::VERSION, sent, Some(&stored))["spec"] == stored["spec"]);
+        assert_eq!(
+            to_hub(&evacuation::VERSION, sent, Some(&stored))["spec"],
+            stored["spec"]
+        );
     }
 
     #[test]

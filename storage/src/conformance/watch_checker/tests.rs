@@ -110,7 +110,7 @@ const PLANTED: &[Planted] = {
         ("first lost", |it| lose(it, 0), &[Reliable]),
         ("lost before a bookmark", |it| lose(it, 1), &[Bookmarkable]),
         ("last lost", |it| lose(it, 6), &[Complete]),
-        ("all lost", |it| it.truncate(0), &[Complete]),
+        ("all lost", |it| it.clear(), &[Complete]),
         (
             "bookmark too new",
             |it| it[2] = bookmark(7, false),

@@ -234,7 +234,7 @@ async fn many_objects_move_within_two_minutes_each_way() {
     rocks::import(&file, &options(&folder), &|_| {}).unwrap();
     let back = began.elapsed();
     let (back_again, _) = RocksStore::open(options(&folder)).unwrap();
-    assert!(values(&back_again).await == values(&source).await);
+    assert_eq!(values(&back_again).await, values(&source).await);
     eprintln!("{count} objects: to etcd {to_etcd:.1?}, back {back:.1?}");
     assert!(to_etcd < LIMIT && back < LIMIT);
 }

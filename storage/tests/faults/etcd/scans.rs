@@ -40,7 +40,7 @@ async fn large_objects_after_small_ones_come_in_parts() {
         .into_iter()
         .map(|(key, entry)| (key, entry.value))
         .collect();
-    assert!(found == expected);
+    assert_eq!(found, expected);
     let (mut registry, mut text) = (Registry::default(), String::new());
     store.metrics().register(&mut registry);
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();

@@ -10,9 +10,7 @@
 //! a label selector delivers it. `growth` is the time per item relative to the row above: linear work stays near or below 1.
 //! `CPU` is the server's time for all four writes. On a full store a controller is started, which finds every request unfinished.
 #![expect(
-    clippy::print_stdout,
     clippy::cast_precision_loss,
-    clippy::indexing_slicing,
     reason = "a benchmark prints a report about JSON of its own"
 )]
 

@@ -48,8 +48,7 @@ fn labels(sample: &str) -> BTreeSet<String> {
     let inside = sample
         .split_once('{')
         .and_then(|(_, rest)| rest.rsplit_once('}'))
-        .map(|(inside, _)| inside)
-        .unwrap_or_default();
+        .map_or_default(|(inside, _)| inside);
     let mut names = BTreeSet::new();
     let mut rest = inside;
     while let Some((name, value)) = rest.split_once("=\"") {

@@ -29,9 +29,7 @@ async fn budgets_that_cannot_be_watched_hold_only_what_they_protect() -> Result<
         scope.request_eviction(&free).await?;
         scope.becomes(&request_of(&free), "Evicted").await?;
         let names_the_cause = |request: &Value| {
-            let blocked = condition(request, "Blocked")
-                .map(Value::to_string)
-                .unwrap_or_default();
+            let blocked = condition(request, "Blocked").map_or_default(Value::to_string);
             is_blocked_by(request, "BudgetNotObserved")
                 && blocked.contains("cannot be watched")
                 && blocked.contains("forbidden")

@@ -22,7 +22,7 @@ fn controllers() -> String {
 /// Waits until there are two controllers, and this holds for both.
 async fn both(cluster: &Installation<'_>, holds: impl Fn(&Value) -> bool) -> Result<()> {
     let all_hold = |list: &Value| {
-        let pods = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let pods = list["items"].as_array().map_or_default(Vec::as_slice);
         pods.len() == 2 && pods.iter().all(|pod| !is_terminating(pod) && holds(pod))
     };
     cluster.until(&controllers(), all_hold).await.map(drop)

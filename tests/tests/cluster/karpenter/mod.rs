@@ -37,7 +37,6 @@ async fn start() -> Result<Option<(Cluster, Neighbour)>> {
 }
 
 /// Replaces 20 nodes by drift, halves the Deployments, and consolidates. Returns the cost of the drift and of the consolidation.
-#[expect(clippy::print_stdout, reason = "the figures of docs/performance.md")]
 async fn drift_and_consolidate(pool: &Pool) -> Result<[Cost; 2]> {
     let scale = async |divisor: usize| {
         for (index, replicas) in REPLICAS.iter().enumerate() {

@@ -288,10 +288,6 @@ fn without_ages(text: &str) -> String {
     text.lines().map(line).collect::<Vec<_>>().join("\n") + "\n"
 }
 
-#[expect(
-    clippy::expect_used,
-    reason = "only where golden files are written on purpose"
-)]
 #[track_caller]
 fn check_golden(name: &str, text: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))

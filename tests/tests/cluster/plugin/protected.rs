@@ -36,7 +36,7 @@ async fn node_with_data(cluster: &Cluster, scope: &str) -> Result<(Scope, [Strin
     let pods = scope.ready_pods(4).await?;
     let paths = ["bare", "db", "web", "logs"].map(|app| {
         let found = pods.iter().find(|pod| name(pod).starts_with(app));
-        found.map(path_of).unwrap_or_default()
+        found.map_or_default(path_of)
     });
     Ok((scope, paths))
 }

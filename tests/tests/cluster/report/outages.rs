@@ -1,7 +1,6 @@
 //! The report stays true when Drydock cannot protect anything, and when its own processes end.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -25,7 +24,7 @@ const ANY_PORT: &str = "--secure-port=0";
 
 type Changes = RefCell<Vec<(Value, bool, Instant)>>;
 
-async fn watch(scope: &Scope, changes: &Changes) -> Result<Infallible> {
+async fn watch(scope: &Scope, changes: &Changes) -> Result<!> {
     let mut watch = scope
         .caller
         .watch(&format!("{}?watch=true", scope.path("Pod", "")))

@@ -7,7 +7,6 @@ mod deployments;
 mod pods;
 mod scheduler;
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -153,7 +152,7 @@ fn named<'a>(objects: &[&'a Value], beside: &Value, app: &Value) -> Option<&'a V
         .find(|object| app == name(object) && namespace(object) == namespace(beside))
 }
 
-async fn act(view: Rc<History>, caller: Caller, plan: Plan) -> Result<Infallible> {
+async fn act(view: Rc<History>, caller: Caller, plan: Plan) -> Result<!> {
     loop {
         let writes = plan(&view.present());
         if writes.is_empty() {
@@ -182,8 +181,6 @@ pub(crate) async fn run(caller: Caller) -> Result<()> {
     for plan in PLANS {
         tasks.spawn_local(act(Rc::clone(&view), caller.clone(), plan));
     }
-    while let Some(ended) = tasks.join_next().await {
-        ended??;
-    }
-    Ok(())
+    // A task ends only by failing.
+    tasks.join_next().await.map_or(Ok(()), |ended| ended??)
 }

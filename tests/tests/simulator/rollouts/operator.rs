@@ -222,10 +222,7 @@ impl World<'_> {
             .into_iter()
             .filter(|one| is_restored(one))
         {
-            let record = state
-                .named("Node", held_by(child))
-                .map(record)
-                .unwrap_or_default();
+            let record = state.named("Node", held_by(child)).map_or_default(record);
             if items(&record["maintenances"])
                 .iter()
                 .any(|one| one["uid"] == uid(child))

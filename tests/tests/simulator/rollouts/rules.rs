@@ -342,7 +342,7 @@ impl World<'_> {
             let holds = self.judge.seems(Fact::Dispensable, node);
             self.check(Rule::QuorumHolds, holds, || format!("{rollout} acts on {node}"));
         }
-        let machine = self.state.named("Node", node).map(uid).unwrap_or_default();
+        let machine = self.state.named("Node", node).map_or_default(uid);
         let count = self
             .judge
             .actions

@@ -219,7 +219,7 @@ impl Report {
                 }
                 _ if row.is_still_down() => "still down".to_owned(),
                 Some(0) => "<1s".to_owned(),
-                seconds => seconds.map(times::seconds).unwrap_or_default(),
+                seconds => seconds.map_or_default(times::seconds),
             },
             node: printable(&row.node),
             time: self.time(row.since, if is_wide { "%H:%M:%SZ" } else { "%H:%MZ" }),

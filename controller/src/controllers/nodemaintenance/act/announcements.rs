@@ -95,9 +95,7 @@ pub(super) fn cordon_conflict_event(node: &Node, maintenances: &str) -> EventCon
         .filter(|entry| entry.subresource.as_deref().unwrap_or_default().is_empty())
         .max_by_key(|entry| entry.time.as_ref().map(|time| time.0))
         .and_then(|entry| entry.manager.as_deref());
-    let by = last
-        .map(|name| format!(" The last other client that changed the node is {name}."))
-        .unwrap_or_default();
+    let by = last.map_or_default(|name| format!(" The last other client that changed the node is {name}."));
     let text = format!(
         "Another client keeps removing the cordon, taint or annotation that maintenance {maintenances} \
          puts on the node. Drydock restores them with a backoff of up to a minute, and requests no \

@@ -41,7 +41,7 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
     };
     let subject = LogSubject {
         node: &node.name_any(),
-        requester: &record.map(node_state::NodeRecord::names).unwrap_or_default(),
+        requester: &record.map_or_default(node_state::NodeRecord::names),
         ..LogSubject::default()
     };
     action_log::write(subject, &content);

@@ -168,10 +168,7 @@ impl<'a> Node<'a> {
             .min();
         let record = self.facts.record.as_ref();
         self.resumed = record.filter(|record| !record.is_selective || !self.has_new_drain());
-        self.recorded_targets = self
-            .resumed
-            .map(|record| entries(&record.targets))
-            .unwrap_or_default();
+        self.recorded_targets = self.resumed.map_or_default(|record| entries(&record.targets));
     }
 
     /// Whether a maintenance drains the node, but the node's record does not list that maintenance in the stage Drain yet.

@@ -52,11 +52,9 @@ pub(super) fn target_whole_groups<'a>(
             groups.entry(group).or_default().push(*pod);
         }
     }
-    let mut begun = cluster.nodes.map(|node| {
-        node.drain_record()
-            .map(|record| record.groups.clone())
-            .unwrap_or_default()
-    });
+    let mut begun = cluster
+        .nodes
+        .map(|node| node.drain_record().map_or_default(|record| record.groups.clone()));
     let mut held_groups = BTreeSet::new();
     for (&group, members) in &groups {
         if let Some(Some(cause)) = together.get(group) {

@@ -356,10 +356,7 @@ pub(super) fn describe_returning(controller: &ReturningController<'_>, now: Time
     let (kind, name) = deployment
         .as_ref()
         .map_or((kind.as_str(), name), |name| ("Deployment", name));
-    let cause = cause
-        .as_ref()
-        .map(|cause| format!(": {cause}"))
-        .unwrap_or_default();
+    let cause = cause.as_ref().map_or_default(|cause| format!(": {cause}"));
     let (namespace, count) = (&controller.last.namespace, controller.recreations);
     let again = controller.backoff_end().filter(|until| *until > now);
     let again = again.map(|until| format!("; its eviction is requested again at {until}"));

@@ -55,9 +55,7 @@ pub(super) fn of_drain(
         nodes.iter().filter(|one| one.is_out_of_service()).count(),
     ));
     status.drain_status = Some(DrainStatus {
-        reached_drain_targets: slowest
-            .map(|one| progress.drain_targets[one.node.id].clone())
-            .unwrap_or_default(),
+        reached_drain_targets: slowest.map_or_default(|one| progress.drain_targets[one.node.id].clone()),
         drain_message: report::maintenance_message(progress, maintenance),
         pods_pending_eviction_request: nodes.iter().map(|one| one.remaining.pending).sum(),
         active_eviction_requests: nodes.iter().map(|one| one.remaining.requested).sum(),

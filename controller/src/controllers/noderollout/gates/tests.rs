@@ -1,4 +1,3 @@
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ fn server(respond: impl Fn(&str) -> (u16, Value) + Send + 'static) -> (Client, C
                 std::future::pending::<()>().await;
             }
             let response = Response::builder().status(status);
-            Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
+            Ok::<_, !>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
         }
     });
     (Client::new(service, "default"), calls)
@@ -267,7 +266,7 @@ async fn closed_by_query(
             json!({"metric": {"alertname": "DiskFull", "alertstate": "pending"}, "value": [1.5, "1"]});
         let body =
             json!({"data": {"resultType": "vector", "result": Vec::from_iter(is_found.then_some(series))}});
-        Ok::<_, Infallible>(Response::new(Body::from(body.to_string().into_bytes())))
+        Ok::<_, !>(Response::new(Body::from(body.to_string().into_bytes())))
     });
     let (client, sources) = (Client::new(service, "default"), PrometheusSources::default());
     let spec = typed(json!({"source": "main", "query": query}));

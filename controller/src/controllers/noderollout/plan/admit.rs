@@ -393,10 +393,7 @@ fn start(
     if !is_same || earliest.is_some_and(|at| at > pass.now) {
         return Err(NeedsRead);
     }
-    let mut workloads = member
-        .entry
-        .map(|entry| entry.workloads.clone())
-        .unwrap_or_default();
+    let mut workloads = member.entry.map_or_default(|entry| entry.workloads.clone());
     let drains_daemon_sets = rollout.spec.template.daemon_set_pods == Some(DaemonSetPods::Drain);
     let pods = pass.index.pods_on(member.name);
     for new in pass.index.cluster.workloads.record(&pods) {

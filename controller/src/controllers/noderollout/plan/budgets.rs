@@ -383,7 +383,7 @@ fn candidates<'a>(selector: Option<&'a LabelSelector>, index: &ByLabel<'a>) -> O
     let labels = selector?.match_labels.as_ref()?;
     let having = labels.iter().map(|(key, value)| {
         let pods = index.get(&(key.as_str(), value.as_str()));
-        pods.map(Vec::as_slice).unwrap_or_default()
+        pods.map_or_default(Vec::as_slice)
     });
     having.min_by_key(|pods| pods.len()).map(<[_]>::to_vec)
 }

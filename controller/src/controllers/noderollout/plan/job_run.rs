@@ -158,8 +158,7 @@ fn with_boot_of_start(
     let earlier = entry
         .before
         .as_ref()
-        .map(|before| before.boot_id.clone())
-        .unwrap_or_default();
+        .map_or_default(|before| before.boot_id.clone());
     let has_ended = run.has_started(job) && (run.has_stopped || !run.has_active_pod());
     // When the node came back. The condition Ready does not always show a quick reboot.
     let since = entry.phase_time.as_ref().map(|time| time.0);

@@ -221,7 +221,7 @@ impl<'a> PlannerPass<'a> {
         let action = rollout.spec.action.job.as_ref();
         self.jobs_in(JobScope {
             rollout: uid_of(rollout).to_owned(),
-            namespace: action.map(|job| job.namespace.clone()).unwrap_or_default(),
+            namespace: action.map_or_default(|job| job.namespace.clone()),
         })
     }
 

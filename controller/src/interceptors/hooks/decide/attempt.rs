@@ -67,7 +67,7 @@ fn allows_eviction(slot: &Slot) -> bool {
 }
 
 pub(super) fn since(slot: &Slot) -> Timestamp {
-    slot.since.as_ref().map(|time| time.0).unwrap_or_default()
+    slot.since.as_ref().map_or_default(|time| time.0)
 }
 
 impl<'a> HookRound<'a> {

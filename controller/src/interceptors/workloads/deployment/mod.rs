@@ -222,8 +222,7 @@ impl ReplicaSetSurgeFacts {
         let next = next.and_then(|(member, _)| workload.pods.get(&member.uid));
         let topology = constraints
             .zip(next)
-            .map(|(constraints, pod)| stores.topology(constraints, pod, workload.pods.values()))
-            .unwrap_or_default();
+            .map_or_default(|(constraints, pod)| stores.topology(constraints, pod, workload.pods.values()));
         let host = next.and_then(|pod| stores.node_of(pod));
         let keeps_soft_spread = next
             .is_some_and(|pod| opt_in(cluster, identity(deployment), pod).is_ok_and(SurgeOptIn::is_guarded));

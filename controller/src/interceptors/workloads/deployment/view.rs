@@ -233,9 +233,7 @@ impl<'a> View<'a> {
         let first = detachments
             .filter(|one| one.replica_set_uid == self.source.uid)
             .min_by_key(|one| one.time);
-        let older_unavailable = first
-            .map(|first| self.older_unavailable(first))
-            .unwrap_or_default();
+        let older_unavailable = first.map_or_default(|first| self.older_unavailable(first));
         let uids: HashSet<_> = older_unavailable.iter().map(|pod| &pod.uid).collect();
         let replacements = pending.iter().filter(|pod| !uids.contains(&pod.uid));
         (replacements.copied().collect(), older_unavailable)
@@ -270,7 +268,7 @@ impl<'a> View<'a> {
         Some(StuckReplacement {
             lacks_only_capacity: can_be_created && pending.iter().all(|pod| pod.lacks_capacity()),
             cause: cause.trim_end_matches('.').to_owned(),
-            since: newest.map(|pod| pod.created).unwrap_or_default(),
+            since: newest.map_or_default(|pod| pod.created),
         })
     }
 }

@@ -244,13 +244,13 @@ proptest! {
         let left = object.decoded();
         for entry in &owners {
             let kept = left.iter().find(|other| other.has_identity_of(entry));
-            let kept = kept.map(|entry| entry.fields.clone()).unwrap_or_default();
+            let kept = kept.map_or_default(|entry| entry.fields.clone());
             let lost = entry.fields.clone().difference(&kept).paths();
             let reported = conflicts.iter().find(|conflict| {
                 conflict.manager == entry.manager && conflict.operation == entry.operation
             });
             // The manager has not applied before, so nothing is removed.
-            prop_assert_eq!(lost, reported.map(|conflict| conflict.fields.clone()).unwrap_or_default());
+            prop_assert_eq!(lost, reported.map_or_default(|conflict| conflict.fields.clone()));
         }
     }
 }

@@ -152,8 +152,7 @@ fn only_triggered_nodes_start_and_only_within_limit_backoff_and_breaker() {
         for entry in world
             .rollouts
             .get("r")
-            .map(|one| entries(one).to_vec())
-            .unwrap_or_default()
+            .map_or_default(|one| entries(one).to_vec())
         {
             world.patch_maintenance(&entry.maintenance, &json!({"spec": {"stage": "Complete"}}));
         }

@@ -220,7 +220,7 @@ impl World {
                 Some(_) => HookStage::Past,
             };
             member.request.passed.extend((0..index).map(interceptor));
-            member.request.active = pod.turn.map(|turn| interceptor(turn.0)).unwrap_or_default();
+            member.request.active = pod.turn.map_or_default(|turn| interceptor(turn.0));
             member.request.is_evicting = self.has_passed(pod);
             let allowed_disruptions = self
                 .allowed_disruptions
