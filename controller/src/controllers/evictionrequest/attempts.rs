@@ -10,7 +10,8 @@
 //! accepted         ─▶ if the pod is still not terminating, after 30 s to 15 min: the longer the request was blocked, the later
 //! ```
 //!
-//! After a refusal by a PDB, the broker must also admit the attempt if exactly one PDB protects the pod.
+//! After a refusal by a PDB, the broker must also admit the attempt if exactly one PDB protects the pod, unless
+//! Kubernetes had not observed that PDB yet.
 
 use std::time::Duration;
 
@@ -76,11 +77,8 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
             _ => NextAttempt::Now,
         };
     };
-    let was_by_budget = request
-        .blocked
-        .as_ref()
-        .is_some_and(|blocked| Reason::is_by_budget(&blocked.reason));
-    if !was_by_budget {
+    let reason = request.blocked.as_ref().map(|blocked| blocked.reason.as_str());
+    if !reason.is_some_and(Reason::is_by_budget) {
         return due(next, now, None);
     }
     if pod.unwatched_budgets.is_some() {
@@ -100,6 +98,8 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
         [budget] if has_changed && budget.allowed_disruptions() > 0 => {
             NextAttempt::ByBudget(budget.name.clone())
         }
+        // This reason holds only for seconds, and only an attempt replaces it. The broker could delay that attempt for minutes.
+        [_] if next <= now && reason == Some(Reason::BudgetNotObserved.as_str()) => NextAttempt::Now,
         [budget] => due(next, now, Some(&budget.name)),
         _ => due(next, now, None),
     }

@@ -29,7 +29,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts for a closed budget.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
 /// How many attempts all closed budgets get per second, once `BURST` is used up.
-const TURNS_PER_SECOND: f64 = 5.0;
+const TURNS_PER_SECOND: f64 = 1.0;
 const BURST: u32 = 50;
 
 /// The broker's answer to a request that wants to attempt its eviction.
@@ -347,7 +347,7 @@ mod tests {
         for number in 0..50 {
             assert_eq!(admit(number, 0, at(0)), AttemptPermission::Now);
         }
-        let turns = (50..).zip((1..=500).map(|turn| at(0) + Duration::from_millis(200 * turn)));
+        let turns = (50..).zip((1..=500).map(|turn| at(0) + Duration::from_secs(turn)));
         for (number, turn) in turns.clone().chain(turns.clone()) {
             assert_eq!(admit(number, 0, at(0)), AttemptPermission::NotBefore(turn));
         }

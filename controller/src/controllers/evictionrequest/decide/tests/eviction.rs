@@ -69,6 +69,16 @@ fn pods_whose_budgets_are_not_watched_are_tried_at_their_own_pace() {
 }
 
 #[test]
+fn a_refusal_by_an_unobserved_pdb_is_renewed_without_the_broker() {
+    let (closed, open) = (under(vec![budget(0)]), under(vec![budget(1)]));
+    let unobserved = |next| refused(1, Reason::BudgetNotObserved, next);
+    check(&unobserved(8), &closed, &Step::Wait, in_seconds(8));
+    check(&unobserved(0), &closed, &evict(None), None);
+    check(&unobserved(0), &open, &evict(Some("db")), None);
+    check(&refused(1, Reason::Budget, 0), &closed, &evict(Some("db")), None);
+}
+
+#[test]
 fn deleted_and_exempt_pods_are_never_evicted() {
     let step = decided(&active(), &Target::Present(deleted(&[])), None).step;
     assert!(matches!(step, Step::RecordBlocked(_)), "{step:?}");
