@@ -82,6 +82,8 @@ pub fn yaml_options() -> serde_saphyr::Options {
             max_total_scalar_bytes: usize::try_from(MAX_MIB << 20).unwrap_or(usize::MAX),
             enforce_alias_anchor_ratio: false,
         },
+        // Templates often quote numbers and booleans.
+        coerce_quoted_scalars: true,
     }
 }
 
@@ -105,6 +107,13 @@ mod tests {
         assert_eq!(read_up_to(io::repeat(0).take(1 << 20), 1).unwrap().len(), 1 << 20);
         let error = read_up_to(io::repeat(0), 1).unwrap_err();
         assert_eq!(error.to_string(), "the file exceeds the limit of 1 MiB");
+    }
+
+    #[test]
+    fn numbers_and_booleans_may_be_quoted() {
+        let read: (u16, bool) =
+            serde_saphyr::from_str_with_options("['443', 'true']", yaml_options()).unwrap();
+        assert_eq!(read, (443, true));
     }
 
     #[test]

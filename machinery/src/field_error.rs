@@ -10,7 +10,9 @@
 mod error_list;
 
 use std::fmt;
+use std::sync::LazyLock;
 
+use regex::Regex;
 use serde_json::Value;
 
 pub use self::error_list::{ErrorList, MAX_ERRORS};
@@ -286,21 +288,15 @@ pub fn quoted(text: &str) -> String {
     out
 }
 
-/// Whether a character is printable (Go's `unicode.IsPrint`). A combining mark is printable only after a letter, so the
-/// character is tested after one.
+/// Whether a character is printable (Go's `unicode.IsPrint`).
 pub(crate) fn is_printable(character: char) -> bool {
+    static PRINTABLE: LazyLock<Result<Regex, regex::Error>> =
+        LazyLock::new(|| Regex::new(r"[\pL\pM\pN\pP\pS]"));
     if character.is_ascii() {
         return matches!(character, ' '..='~');
     }
-    let mut pair = [b'a'; 5];
-    let Some(rest) = pair.get_mut(1..) else {
-        return false;
-    };
-    let length = character.encode_utf8(rest).len();
-    let text = pair
-        .get(..=length)
-        .and_then(|bytes| std::str::from_utf8(bytes).ok());
-    text.is_some_and(|text| text.escape_debug().nth(1) == Some(character))
+    let pattern = PRINTABLE.as_ref();
+    pattern.is_ok_and(|pattern| pattern.is_match(character.encode_utf8(&mut [0; 4])))
 }
 
 #[cfg(test)]

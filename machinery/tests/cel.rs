@@ -54,6 +54,11 @@ fn rules_keep_their_results_and_take_what_policies_take() {
         "true || net.absent",
         "optional.ofNonZeroValue(timestamp(0)).hasValue()",
         "optional.ofNonZeroValue(timestamp('0001-01-01T00:00:00Z')).hasValue()",
+        // kube-apiserver rejects these.
+        "0.0 / 0.0 < 1.0",
+        "duration('2562048h')",
+        "duration('2562047h') + duration('1h')",
+        "timestamp(0) - timestamp('0001-01-01T00:00:00Z')",
         // The crate is wrong: the default zone of CEL is UTC, and it has no leap seconds.
         "timestamp('2024-01-01T10:00:00+02:00').getHours()",
         "timestamp('2016-12-31T23:59:60Z')",

@@ -120,6 +120,8 @@ fn options(max_nodes: usize) -> Options {
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         legacy_octal_numbers: true,
         strict_booleans: false,
+        // Otherwise a key such as `y` would be no boolean.
+        no_schema: true,
         reject_unsupported_tags: true,
         with_snippet: false,
     }
@@ -357,6 +359,8 @@ mod tests {
             &json!({"true": 1, "2": "b", "plain": "c"}),
         );
         assert!(decode(b"~: 1\n").is_err());
+        let labels = json!({"y": "n", "on": "off", "No": "010", "1": "true"});
+        check(&serde_saphyr::to_string(&labels).unwrap(), &labels);
     }
 
     #[test]

@@ -171,7 +171,8 @@ impl<'a> Checker<'a> {
     fn call(&mut self, call: &'a CallExpr, depth: usize) -> Result<(), CompileError> {
         let mut name = call.func_name.trim_start_matches('.').to_owned();
         let mut target = call.target.as_deref();
-        let member = target.is_some();
+        // The expansion of `optMap` calls `optional.of` by its full name, without a target.
+        let member = target.is_some() || name.contains('.');
         if let Some(qualified) = target.and_then(|target| functions::namespaced(target, &name)) {
             name = qualified;
             target = None;

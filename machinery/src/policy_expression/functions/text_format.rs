@@ -1,6 +1,7 @@
 //! `'%s is %d'.format([a, b])`, as version 2 of the library of strings, which Kubernetes uses, shows values: fractions in
 //! English, with groups of three digits.
 
+use crate::field_error::is_printable;
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
 use crate::policy_expression::types::text::{MAX_BYTES, double_text, quoted};
 use crate::policy_expression::value::{Key, Value};
@@ -150,10 +151,8 @@ fn literal(value: &Value) -> Result<String, String> {
 
 /// As Go's `%q`, which also escapes what is not printable.
 fn go_quoted(text: &str) -> String {
-    // Rust knows the same printable characters, but escapes a combining mark at the start of a text.
-    let prints = |c: char| format!(" {c}").escape_debug().count() == 2;
     let escaped = |c: char| match u32::from(c) {
-        _ if c.is_ascii_graphic() || prints(c) => c.to_string(),
+        _ if is_printable(c) => c.to_string(),
         code @ ..0x80 => format!(r"\x{code:02x}"),
         code @ 0x80..0x1_0000 => format!(r"\u{code:04x}"),
         code => format!(r"\U{code:08x}"),
