@@ -234,7 +234,7 @@ func typed(ctx context.Context, config *rest.Config, name string) {
 	must(client.Post().Resource("nodemaintenances").Body(wanted).Do(ctx).Into(created), "create")
 	check(created.UID != "" && created.Generation == 1 && created.Stage == "Idle", "created %+v", created)
 	check(created.Reason == "typed" && created.Labels["a"] == "1" && !created.CreationTimestamp.IsZero(), "created %+v", created)
-	check(len(created.ManagedFields) == 1 && len(created.ManagedFields[0].FieldsV1.Raw) > 0, "managed %+v", created.ManagedFields)
+	check(len(created.ManagedFields) == 1 && len(created.ManagedFields[0].FieldsV1.GetRawBytes()) > 0, "managed %+v", created.ManagedFields)
 	added := next(events, watch.Added).(*NodeMaintenance)
 	check(added.UID == created.UID && added.Reason == "typed", "added %+v", added)
 	found := list()
