@@ -61,6 +61,14 @@ async fn learns_nothing(app: &App) -> Result<()> {
     Ok(())
 }
 
+/// Leaves the node with its pool's taint, and with a taint of this key.
+async fn set_taint(app: &App, node: &str, key: Option<&str>) -> Result<()> {
+    let mut taints = vec![Scope::taints()[0].clone()];
+    taints.extend(key.map(|key| json!({"key": key, "effect": "NoSchedule"})));
+    let patch = json!({"spec": {"taints": taints}});
+    app.patch(&app.path("Node", node), patch).await.map(drop)
+}
+
 /// Cluster Autoscaler evicts all pods at once, so the bridge keeps the tenant's DaemonSet pod for the neighbor's pod.
 async fn agent_waits_for_the_neighbor(app: &App, neighbor: &Scope, node: &str) -> Result<()> {
     let guarded = beside(app, pod(&format!("{MARKER}-guarded")).intercepted_by(GUARD));
@@ -69,11 +77,7 @@ async fn agent_waits_for_the_neighbor(app: &App, neighbor: &Scope, node: &str) -
         .await?;
     let daemons = app.create(workload("DaemonSet", "agent", 0)).await?;
     let agent = app.ready_pods(1).await?.remove(0);
-    let taint = json!({"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"});
-    let taints = |taints: Value| json!({"spec": {"taints": taints}});
-    let node = app.path("Node", node);
-    app.patch(&node, taints(json!([Scope::taints()[0], taint])))
-        .await?;
+    set_taint(app, node, Some("ToBeDeletedByClusterAutoscaler")).await?;
     evict_until_requested(neighbor, name(&guarded)).await?;
     let eviction = format!("{}/eviction?dryRun=All", path_of(&agent));
     let answer = eventually("the agent to be kept", TIMEOUT, async || {
@@ -87,7 +91,7 @@ async fn agent_waits_for_the_neighbor(app: &App, neighbor: &Scope, node: &str) -
     })
     .await?;
     ensure!(!answer.contains(MARKER), "{answer}");
-    app.patch(&node, taints(Scope::taints())).await?;
+    set_taint(app, node, None).await?;
     app.delete_and_wait(&path_of(&guarded)).await?;
     app.delete(&path_of(&daemons)).await?;
     app.gone(&path_of(&agent)).await
@@ -105,7 +109,8 @@ async fn drains_that_block_surge_time_out_and_preempt_name_no_neighbor() -> Resu
     app.create(sized(deployment("low", 1), 4)).await?;
     app.ready_pods(1).await?;
     app.add_node(node(&drained)).await?;
-    app.set_unschedulable(&spare, true).await?;
+    // Not a cordon: the history would blame it for a preemption that follows within half a second of its end.
+    set_taint(&app, &spare, Some("example.com/reserved")).await?;
     let class = cluster
         .create(object("PriorityClass", "names").with(json!({"value": 1000})))
         .await?;
@@ -129,7 +134,7 @@ async fn drains_that_block_surge_time_out_and_preempt_name_no_neighbor() -> Resu
     let late = json!({"wait": {}, "timeoutSeconds": 1, "onFailure": "Continue"});
     app.install(hook(DB, late)).await?;
     app.ready_pods(3).await?;
-    app.set_unschedulable(&spare, false).await?;
+    set_taint(&app, &spare, None).await?;
 
     let drain = path_of(&app.create(maintenance("names", &[&drained])).await?);
     app.shows(&drain, &held).await?;
