@@ -11,7 +11,7 @@ umask 022
 [ $# -ge 2 ] || { echo "usage: rootfs.sh DIRECTORY PROGRAM..." >&2; exit 2; }
 rootfs=$1
 shift
-install -d "$rootfs"/{etc/ssl/certs,usr/local/bin}
+install -d "$rootfs"/{etc/ssl/certs,usr/lib,usr/local/bin}
 [ -z "${IMAGE_BASE:-}" ] || cp -a "$IMAGE_BASE/." "$rootfs"
 for program in "$@"; do
   install --strip --strip-program="${STRIP:-strip}" "$program" "$rootfs/usr/local/bin/"
@@ -19,6 +19,8 @@ for program in "$@"; do
   { ldd "$program" 2>/dev/null || true; } | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | while read -r library; do
     # The base has the system's libraries, but not those that an unoptimized build loads from the cache.
     [[ -n ${IMAGE_BASE:-} && $library =~ ^(/usr)?/lib ]] || install -D "$library" "$rootfs$library"
+    # The image has no ld.so.cache, through which this machine finds the libraries of a GCC outside the system's directories.
+    [[ $library =~ ^(/usr)?/lib ]] || ln -sfn "$library" "$rootfs/usr/lib/${library##*/}"
   done
 done
 # Not the bundle in /etc/ssl, which also has the private CAs of the build machine.
