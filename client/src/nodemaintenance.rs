@@ -44,6 +44,10 @@ pub const DEFAULT_PLAN_PRIORITIES: [i32; 4] = [1_000_000_000, 2_000_000_000, 2_0
 pub const MAX_PLAN_ENTRIES: usize = 64;
 /// The largest size of a node selector: its terms, requirements and values together. Every node is compared with them.
 pub const MAX_SELECTOR_SIZE: usize = 20_000;
+/// The default of `entryTimeoutSeconds`, for a plan without entries of its own and for rollouts.
+pub const ENTRY_TIMEOUT_SECONDS: i32 = 30;
+/// The default of `volumeDetachTimeoutSeconds`.
+pub const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
 /// The default of `busyPodTimeoutSeconds`.
 pub const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
 
@@ -150,16 +154,18 @@ pub struct NodeMaintenanceSpec {
     /// keep running, and the node gets no drain taint. May change only before the stage Drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// What happens to running pods that have no controller: Block (the default) or Evict. With Block, no eviction starts
-    /// on a node while it has such a pod. The pod's owner lifts the block with an EvictionHook that has an action, or with
-    /// an interceptor that the pod names or whose EvictionInterceptor has a podSelector.
+    /// What happens to running pods that have no controller: Block or Evict. With Block, no eviction starts on a node while
+    /// it has such a pod. Unset is like Block, but evicts a pod whose annotation
+    /// cluster-autoscaler.kubernetes.io/safe-to-evict is "true". An EvictionHook or an EvictionInterceptor for the pod lifts
+    /// the block if it has onFailure: Block, a podSelector that is not empty, and no when.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = PodPolicy::FOR_UNMANAGED_PODS))]
     pub unmanaged_pods: Option<PodPolicy>,
     /// What happens to running pods that have an emptyDir volume: EvictDisposable (the default), Block or Evict. With
-    /// EvictDisposable, a pod is evicted only if its emptyDir volumes are in memory, are mounted read-only, or have the
-    /// name or path of a cache. A pod that is not evicted blocks its node's drain, as with unmanagedPods. A DaemonSet pod
-    /// keeps running instead.
+    /// EvictDisposable, a pod is evicted only if it lists each writable emptyDir volume in its annotation
+    /// cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes, or if its annotation safe-to-evict of that domain is
+    /// "true". The volumes that Istio and Linkerd inject need no entry. Block heeds no annotation. A pod that is not evicted
+    /// blocks its node's drain, as with unmanagedPods. A DaemonSet pod keeps running instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir_pods: Option<PodPolicy>,
     /// If true, uncordoning the node completes the maintenance. Otherwise Drydock cordons the node again. Only for a
@@ -167,11 +173,12 @@ pub struct NodeMaintenanceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_on_uncordon: Option<bool>,
     /// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry
-    /// starts early. Applies only to entries with the podType Default.
+    /// starts early. Applies only to entries with the podType Default. Defaults to 30, unless the drain plan has entries
+    /// of its own: then no entry starts early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry_timeout_seconds: Option<i32>,
     /// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True.
-    /// If unset, the drain does not wait for volumes.
+    /// Defaults to 300. With 0, the drain does not wait for volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_detach_timeout_seconds: Option<i32>,
     /// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all
@@ -258,7 +265,7 @@ string_enum! {
         /// They stay and block the drain.
         #[default]
         Block = "Block",
-        /// Only for `emptyDirPods`: a pod is evicted if its emptyDir volumes look disposable, and blocks the drain otherwise.
+        /// Only for `emptyDirPods`: a pod is evicted if it declares its emptyDir volumes disposable, and blocks the drain otherwise.
         EvictDisposable = "EvictDisposable",
     }
 }

@@ -189,8 +189,8 @@ pub struct MaintenanceTemplate {
     /// default is Ignore, because Jobs and a booting node need the DaemonSet pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// Whether pods without a controller block the drain (Block, the default) or are evicted (Evict), as in a
-    /// NodeMaintenance.
+    /// Whether pods without a controller block the drain (Block) or are evicted (Evict), as in a NodeMaintenance. Unset
+    /// is like Block, but heeds the pod's annotation cluster-autoscaler.kubernetes.io/safe-to-evict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = PodPolicy::FOR_UNMANAGED_PODS))]
     pub unmanaged_pods: Option<PodPolicy>,

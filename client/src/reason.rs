@@ -140,7 +140,7 @@ reasons! {
         /// Save its data, then evict it or set the field to `Evict`.
         UnmanagedPod,
         /// The pod has an emptyDir volume that `spec.emptyDirPods` protects. No other eviction starts on its node.
-        /// Save its data, then evict it or set the field to `Evict`.
+        /// List disposable volumes in the pod's annotation `cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes`, or save the data and evict the pod.
         EmptyDirPod,
         /// The pod's group can only be disrupted together and another member must stay, or the group cannot be read.
         /// Read the message.

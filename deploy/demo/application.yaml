@@ -29,6 +29,8 @@ spec:
   wait:
     until: pod.metadata.labels.backup == 'done'
   timeoutSeconds: 1800
+  # Without a finished backup, the pod stays. Only such a hook lets a drain evict a pod that has no controller.
+  onFailure: Block
 ---
 # It comes after the database, so that its pod goes to node-b, which is still empty.
 apiVersion: apps/v1

@@ -65,33 +65,90 @@ pub fn heartbeat_policies<'a>(
     rules.into_iter().map(policy).collect()
 }
 
-/// Whether this interceptor of a pod shows that the pod's owner has prepared for its eviction. A drain then evicts the pod even
-/// if it has no controller, or has emptyDir data. `is_named` says whether the pod itself names the interceptor, and `hooks` are
-/// those of its namespace.
-///
-/// A hook with only a `group` saves nothing, and neither does one that is not accepted. An EvictionInterceptor for all pods says
-/// nothing about this one.
-pub fn lifts_protection<'a>(
-    name: &str,
-    is_named: bool,
-    mut rules: impl Iterator<Item = &'a EvictionInterceptor>,
-    mut hooks: impl Iterator<Item = &'a EvictionHook>,
-) -> bool {
-    if let Some(name) = hook_name(name) {
-        return hooks.any(|hook| {
-            hook.metadata.name.as_deref() == Some(name)
-                && hook.spec.action_name().is_some()
-                && crate::hooks::fault(hook).is_none()
-        });
+/// Whether a pod's interceptors show that its owner has prepared for the eviction. A drain then evicts the pod even if it has no
+/// controller, or has emptyDir data. Of several interceptors, the greatest value counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProtectionLift {
+    /// The pod has no interceptor of its application.
+    #[default]
+    None,
+    /// It has one, which might let the pod go without having saved anything. The sentence says what is missing.
+    Incomplete(String),
+    /// The pod is evicted only after an interceptor that was meant for it has succeeded.
+    Lifted,
+}
+
+impl ProtectionLift {
+    /// Judges one interceptor of a pod. `is_named` says whether the pod itself names the interceptor, and `hooks` are those of its
+    /// namespace.
+    pub fn by<'a>(
+        name: &str,
+        is_named: bool,
+        mut rules: impl Iterator<Item = &'a EvictionInterceptor>,
+        mut hooks: impl Iterator<Item = &'a EvictionHook>,
+    ) -> Self {
+        if let Some(name) = hook_name(name) {
+            let hook = hooks.find(|hook| hook.metadata.name.as_deref() == Some(name));
+            return hook.map_or(Self::None, |hook| Self::by_hook(name, hook));
+        }
+        if !is_application_interceptor(name) {
+            return Self::None;
+        }
+        let rule = rules.find(|rule| rule.spec.interceptor_name == name);
+        let Some(EvictionInterceptor { spec, .. }) = rule else {
+            let missing = (true, "has no EvictionInterceptor with onFailure: Block");
+            return Self::unless(&format!("The interceptor {name}"), &[missing]);
+        };
+        Self::unless(
+            &format!("EvictionInterceptor {name}"),
+            &[
+                (!spec.blocks_on_failure(), NOT_BLOCKING),
+                (!is_named && is_empty(spec.pod_selector.as_ref()), NOT_SELECTIVE),
+            ],
+        )
     }
-    let selects_pods = |rule: &EvictionInterceptor| {
-        rule.spec.pod_selector.iter().any(|selector| {
-            selector.match_labels.iter().any(|all| !all.is_empty())
-                || selector.match_expressions.iter().any(|all| !all.is_empty())
-        })
-    };
-    is_application_interceptor(name)
-        && (is_named || rules.any(|rule| rule.spec.interceptor_name == name && selects_pods(rule)))
+
+    fn by_hook(name: &str, hook: &EvictionHook) -> Self {
+        let spec = &hook.spec;
+        Self::unless(
+            &format!("EvictionHook {name}"),
+            &[
+                (crate::hooks::fault(hook).is_some(), "is not accepted"),
+                (spec.action_name().is_none(), "has no wait, http or job"),
+                (!spec.blocks_on_failure(), NOT_BLOCKING),
+                (is_empty(spec.pod_selector.as_ref()), NOT_SELECTIVE),
+                // The expression is evaluated only when the eviction is under way, and may then skip the action.
+                (!spec.when.is_empty(), "has a when"),
+            ],
+        )
+    }
+
+    /// Lifted, unless one of the `flaws` holds.
+    fn unless(interceptor: &str, flaws: &[(bool, &str)]) -> Self {
+        let flaws: Vec<&str> = flaws
+            .iter()
+            .filter(|(holds, _)| *holds)
+            .map(|(_, flaw)| *flaw)
+            .collect();
+        if flaws.is_empty() {
+            return Self::Lifted;
+        }
+        let flaws = flaws.join(", and ");
+        Self::Incomplete(format!(
+            "{interceptor} does not permit the eviction, because it {flaws}."
+        ))
+    }
+}
+
+const NOT_BLOCKING: &str = "lacks onFailure: Block";
+/// An interceptor for all pods says nothing about the data of one.
+const NOT_SELECTIVE: &str = "has an empty podSelector";
+
+fn is_empty(selector: Option<&LabelSelector>) -> bool {
+    selector.is_none_or(|selector| {
+        selector.match_labels.iter().all(BTreeMap::is_empty)
+            && selector.match_expressions.iter().all(Vec::is_empty)
+    })
 }
 
 /// The interceptors of a pod that has no request yet.
@@ -107,8 +164,8 @@ pub struct DeclaredInterceptors {
     pub excess: Option<TooManyInterceptors>,
     /// Why the request would be blocked with the reason `InterceptorRule`.
     pub unknown_rule: Option<String>,
-    /// Whether one of the interceptors [lifts the pod's protection](lifts_protection).
-    pub lifts_protection: bool,
+    /// Whether one of the interceptors lifts the pod's protection.
+    pub lift: ProtectionLift,
 }
 
 /// An EvictionInterceptor, compiled once for all pods.
@@ -238,17 +295,18 @@ pub(crate) fn of_pod(
     let mut allowed = allowed.clone();
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
     let resolved = resolve(&declarations, &acting, &allowed);
-    let lifts = |one: &Interceptor| {
+    let lift = |one: &Interceptor| {
         let named = rules.by_interceptor.get(one.name.as_str()).into_iter().flatten();
-        lifts_protection(
+        ProtectionLift::by(
             &one.name,
             declarations.names(&one.name),
             named.copied(),
             hooks.iter().copied(),
         )
     };
+    let lift = resolved.interceptors.iter().map(lift).max();
     DeclaredInterceptors {
-        lifts_protection: resolved.excess.is_none() && resolved.interceptors.iter().any(lifts),
+        lift: lift.filter(|_| resolved.excess.is_none()).unwrap_or_default(),
         interceptors: resolved.interceptors,
         warnings: resolved.warnings,
         unreadable: resolved.unreadable,

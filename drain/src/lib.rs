@@ -11,7 +11,8 @@
 //! - `readiness`: whether an unready pod will recover by itself.
 //! - `resize`: pods that were resized in place, and the size of their template.
 //! - [`busy`], [`work`], [`wait_hooks`]: pods that ask to finish their work before they are evicted.
-//! - [`local_data`]: data on the node that an eviction would lose.
+//! - [`empty_dirs`]: which emptyDir volumes a drain may destroy.
+//! - [`local_data`]: guesses, for warnings, at data on the node that an eviction would lose.
 //! - [`groups`]: pods of a `PodGroup` that must be evicted together.
 //! - [`placement`], [`anti_affinity`]: whether a pod can run on another node.
 //! - [`own_pods`]: whether a drain may evict one of Drydock's own pods.
@@ -75,6 +76,7 @@ pub mod budgets;
 pub mod busy;
 pub mod checks;
 pub mod cordoned_label;
+pub mod empty_dirs;
 pub mod explain;
 pub mod groups;
 pub mod hints;

@@ -1,5 +1,5 @@
 //! Guesses whether a pod keeps data on its node, which an eviction would lose. The guess relies mostly on the names and paths of
-//! volumes.
+//! volumes, so it may warn, but never permits an eviction. [`crate::empty_dirs`] decides that.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -14,9 +14,6 @@ const DISPOSABLE_WORDS: [&str; 14] = [
 ];
 /// The standard directories for runtime files and diagnostic logs.
 const DISPOSABLE_DIRECTORIES: [&str; 3] = ["/run", "/var/log", "/var/run"];
-/// The name prefixes of the volumes that service meshes inject. Those volumes hold no data, since the proxy fills them at each
-/// start.
-const MESH_VOLUME_PREFIXES: [&str; 3] = ["envoy-", "istio-", "linkerd-"];
 /// Words in a volume's name or path that suggest user data.
 const DATA_WORDS: [&str; 26] = [
     "appdata",
@@ -68,37 +65,21 @@ const NODE_DIRECTORIES: [&str; 17] = [
     "/var/tmp",
 ];
 
-/// What the emptyDir volumes of a pod contain, from the least to the most valuable.
+/// What an emptyDir volume seems to contain, from the least to the most valuable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeContent {
-    /// Presumably no data, such as memory, an obvious cache, or a volume that the running containers only read.
-    Disposable,
+    /// Presumably no data.
+    Cache,
     /// The volume's name and path give no hint, or conflicting hints, so it may contain data.
     Unknown,
     /// Most likely data.
     Data,
 }
 
-/// The most valuable content among the pod's emptyDir volumes; `None` if it has none.
-#[must_use]
-pub fn empty_dir_content(pod: &Pod) -> Option<VolumeContent> {
-    let mut volumes = pod.spec.as_ref()?.volumes.iter().flatten();
-    volumes.find(|volume| volume.empty_dir.is_some())?;
-    let written = writable_mounts(pod).filter_map(|(volume, path)| content(volume, path));
-    Some(written.max().unwrap_or(VolumeContent::Disposable))
-}
-
 /// The likely content of a volume that is mounted writable at this path. `None` unless it is an emptyDir.
-fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
+pub(crate) fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
     let medium = volume.empty_dir.as_ref()?.medium.as_deref();
     let is_memory = medium.is_some_and(|medium| medium == "Memory" || medium.starts_with("HugePages"));
-    if is_memory
-        || MESH_VOLUME_PREFIXES
-            .iter()
-            .any(|mesh| volume.name.starts_with(mesh))
-    {
-        return Some(VolumeContent::Disposable);
-    }
     let (is_cache_by_name, is_cache_by_path) =
         (has_word(&volume.name, &DISPOSABLE_WORDS), is_disposable(path));
     let is_data_by_name = has_word(&volume.name, &DATA_WORDS);
@@ -108,7 +89,8 @@ fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
             is_data_by_name || is_data_by_path,
             is_cache_by_name || is_cache_by_path,
         ) {
-            (false, true) => VolumeContent::Disposable,
+            (false, true) => VolumeContent::Cache,
+            (false, false) if is_memory => VolumeContent::Cache,
             (true, false) => VolumeContent::Data,
             _ if is_data_by_name && !is_cache_by_name => VolumeContent::Data,
             _ => VolumeContent::Unknown,
@@ -169,7 +151,7 @@ fn has_word(text: &str, words: &[&str]) -> bool {
 
 /// The volumes that the pod's containers and sidecars can write to, each with its mount path. Init containers that are not
 /// sidecars are ignored, since they write their files again in the replacement pod.
-fn writable_mounts(pod: &Pod) -> impl Iterator<Item = (&Volume, &str)> {
+pub(crate) fn writable_mounts(pod: &Pod) -> impl Iterator<Item = (&Volume, &str)> {
     pod.spec.iter().flat_map(|spec| {
         let volumes = spec.volumes.iter().flatten();
         let volumes: HashMap<_, _> = volumes.map(|volume| (&volume.name, volume)).collect();
@@ -188,6 +170,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
+    use crate::empty_dirs::likely_content;
 
     fn pod(volume: &Value, path: &str, is_read_only: bool) -> Pod {
         let mount = json!({"name": volume["name"], "mountPath": path, "readOnly": is_read_only});
@@ -216,16 +199,17 @@ mod tests {
     }
 
     #[test]
-    fn memory_and_obvious_caches_are_no_data() {
-        use VolumeContent::{Data, Disposable, Unknown};
+    fn names_paths_and_memory_hint_at_the_content() {
+        use VolumeContent::{Cache, Data, Unknown};
         for (name, path, medium, expected) in [
             ("data", "/data", "", Data),
             ("redis", "/data", "", Data),
             ("mysql", "/var/lib/mysql", "", Data),
             ("storage-volume", "/home/app", "", Data),
-            ("data", "/data", "Memory", Disposable),
-            ("empty-dir", "/tmp", "", Disposable),
-            ("nginx", "/var/cache/nginx", "", Disposable),
+            ("data", "/data", "Memory", Data),
+            ("work", "/work", "Memory", Cache),
+            ("empty-dir", "/tmp", "", Cache),
+            ("nginx", "/var/cache/nginx", "", Cache),
             ("config", "/etc/pihole", "", Unknown),
             ("config", "/config", "", Unknown),
             ("config", "/app/data", "", Data),
@@ -243,37 +227,33 @@ mod tests {
             ("cache-data", "/srv", "", Unknown),
             ("cache", "/var/lib/redis", "", Unknown),
             ("job", "/runner/run", "", Unknown),
-            ("tmp", "/tmp/loki", "", Disposable),
-            ("dexconfig", "/tmp/", "", Disposable),
-            ("logs", "/var/log/nginx", "", Disposable),
-            ("models", "/root/.cache/huggingface", "", Disposable),
-            ("socket-dir", "/var/lib/csi/sockets/pluginproxy/", "", Disposable),
+            ("tmp", "/tmp/loki", "", Cache),
+            ("dexconfig", "/tmp/", "", Cache),
+            ("logs", "/var/log/nginx", "", Cache),
+            ("models", "/root/.cache/huggingface", "", Cache),
+            ("socket-dir", "/var/lib/csi/sockets/pluginproxy/", "", Cache),
             (
                 "workload-certs",
                 "/var/run/secrets/workload-spiffe-credentials",
                 "",
-                Disposable,
+                Cache,
             ),
-            ("istio-envoy", "/etc/istio/proxy", "", Disposable),
-            ("envoy-config", "/config", "", Disposable),
-            ("istio-data", "/var/lib/istio/data", "", Disposable),
+            ("istio-envoy", "/etc/istio/proxy", "", Cache),
+            ("envoy-config", "/config", "", Unknown),
+            ("istio-data", "/var/lib/istio/data", "", Cache),
             ("work", "/work", "", Unknown),
             ("catalog", "/template", "", Unknown),
         ] {
             let volume = json!({"name": name, "emptyDir": {"medium": medium}});
             assert_eq!(
-                empty_dir_content(&pod(&volume, path, false)),
+                likely_content(&pod(&volume, path, false)),
                 Some(expected),
                 "{name}"
             );
-            assert_eq!(
-                empty_dir_content(&pod(&volume, path, true)),
-                Some(Disposable),
-                "{name}"
-            );
+            assert_eq!(likely_content(&pod(&volume, path, true)), Some(Cache), "{name}");
         }
         assert_eq!(
-            empty_dir_content(&pod(&json!({"name": "data"}), "/data", false)),
+            likely_content(&pod(&json!({"name": "data"}), "/data", false)),
             None
         );
     }

@@ -71,7 +71,7 @@ pub struct NodeRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_daemon_sets: Option<BTreeMap<String, Option<Time>>>,
     /// Since when the drain is stalled: all pods that are due for eviction are blocked by a PDB, or wait for something like a
-    /// backoff. Recorded only if a maintenance sets `entryTimeoutSeconds`.
+    /// backoff. Recorded only if a maintenance has an entry timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Time>,
     /// Whether the drain had to remove a pod with a PVC. Recorded only if a maintenance waits for volumes to detach.

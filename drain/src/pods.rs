@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, To
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 
 use crate::busy::{DoNotEvict, can_finish};
-use crate::local_data::{VolumeContent, empty_dir_content};
+use crate::empty_dirs::{EmptyDirs, is_safe_to_evict};
 use crate::owner::ReplicaSetOwner;
 use crate::placement::matches_taint;
 use crate::scheduling_gate::has_opted_in;
@@ -71,9 +71,13 @@ pub struct PodProfile<'a> {
     pub has_opted_in: bool,
     /// Whether a controller owns the pod, or did until a surge detached it.
     pub has_controller: bool,
-    /// The most valuable content of the pod's emptyDir volumes; `None` if it has none.
-    pub empty_dir: Option<VolumeContent>,
-    /// Whether the pod has an interceptor that [lifts its protection](crate::interceptors::lifts_protection).
+    /// See [`is_safe_to_evict`].
+    pub is_safe_to_evict: bool,
+    /// Whether the pod has an emptyDir volume.
+    pub has_empty_dir: bool,
+    /// Whether one of those volumes is [not disposable](EmptyDirs::of).
+    pub has_undeclared_empty_dir: bool,
+    /// Whether the pod has an interceptor that [lifts its protection](crate::interceptors::ProtectionLift).
     pub is_protection_lifted: bool,
     /// Whether a Job controls the pod.
     pub is_of_job: bool,
@@ -93,6 +97,7 @@ impl<'a> PodProfile<'a> {
         let tolerations = spec
             .and_then(|spec| spec.tolerations.as_deref())
             .unwrap_or_default();
+        let empty_dirs = EmptyDirs::of(pod);
         Self {
             pod_type: pod_type(metadata).rank().unwrap_or_default(),
             priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
@@ -106,7 +111,9 @@ impl<'a> PodProfile<'a> {
                     .annotations
                     .iter()
                     .any(|all| all.contains_key(DETACHED_KEY)),
-            empty_dir: empty_dir_content(pod),
+            is_safe_to_evict: is_safe_to_evict(metadata),
+            has_empty_dir: empty_dirs.has_any,
+            has_undeclared_empty_dir: !empty_dirs.undeclared.is_empty(),
             is_protection_lifted: false,
             is_of_job: controller(metadata).is_some_and(|owner| owner.kind == "Job"),
             busy: busy(pod),

@@ -11,6 +11,7 @@ spec:
   template:
     metadata:
       labels: {app: web}
+      annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: cache}
     spec:
       containers:
       - name: web

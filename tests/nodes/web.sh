@@ -22,7 +22,9 @@ spec:
   replicas: $2
   selector: {matchLabels: {app: $1}}
   template:
-    metadata: {labels: {app: $1}}
+    metadata:
+      labels: {app: $1}
+      annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: cache}
     spec:
       terminationGracePeriodSeconds: ${GRACE_SECONDS:-30}
       readinessGates: [${HAS_GATE:+conditionType: example.com/open}]

@@ -88,6 +88,11 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// A warning for every create through such a version, about behavior that the version cannot show.
+    fn warning_on_create_through(&self, _origin: VersionOrigin) -> Option<&'static str> {
+        None
+    }
+
     /// Normalizes an update of the main resource. Runs before the generation is advanced and the object is validated. If the
     /// status is a subresource, it has been restored from `old`. May change `new` except for system metadata and status.
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value, _context: &WriteContext) {}

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drydock_client::nodemaintenance::{
-    DaemonSetPods, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
+    DaemonSetPods, ENTRY_TIMEOUT_SECONDS, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
 };
 
 use crate::bool_flag::BoolFlag as _;
@@ -17,13 +17,6 @@ use crate::error::Error;
 use crate::plan::read_plan;
 use crate::selectors;
 
-const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
-/// The default `--entry-timeout` of a compatible drain: how long PDBs may block a step of the drain plan before the next step
-/// starts.
-///
-/// kubectl evicts all pods at once, but a plan evicts them in steps. Without this timeout, a storage pod whose PDB waits for its
-/// clients to leave would block the drain for ever if those clients are in a later step.
-const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
 /// How long the maintenances of `cordon` and of a compatible drain are kept after they complete. Scripts that were written for
 /// kubectl never delete them.
 pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
@@ -51,7 +44,8 @@ pub struct DrainOptions {
         value_parser = one_of([("evict", PodPolicy::Evict), ("block", PodPolicy::Block)]))]
     unmanaged_pods: Option<PodPolicy>,
     /// Whether pods with an emptyDir volume are evicted, and so lose its data, or block the drain of their node. With
-    /// evict-disposable, only pods whose emptyDir volumes look like caches are evicted. Without this flag, the same applies, but
+    /// evict-disposable, a pod is evicted if it lists its writable emptyDir volumes in the annotation
+    /// cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes. Without this flag, the same applies, but
     /// the command changes nothing if it finds a pod that would block. A kubectl-compatible drain defaults to kubectl's behavior.
     #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "delete_emptydir_data",
         value_parser = one_of([("evict", PodPolicy::Evict), ("evict-disposable", PodPolicy::EvictDisposable), ("block", PodPolicy::Block)]))]
@@ -60,8 +54,8 @@ pub struct DrainOptions {
     /// you name.
     #[arg(long, optional_switch())]
     complete_on_uncordon: Option<bool>,
-    /// If nothing but PDBs has blocked a step of the drain plan for this long, start the next step early [default: never;
-    /// 30s with --kubectl-compatible].
+    /// If nothing but PDBs has blocked a step of the drain plan for this long, start the next step early [default: 30s; with
+    /// --plan, never, except with --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     entry_timeout: Option<i32>,
     /// How long to wait at most for the volumes of evicted pods to detach; 0 does not wait [default: 5m].
@@ -236,10 +230,8 @@ impl DrainOptions {
         Ok(Some(options))
     }
 
-    /// Adds the plugin's defaults.
+    /// Adds what makes a compatible drain behave like kubectl. Other fields stay unset, and mean the same as in a manifest.
     pub(crate) fn with_defaults(&self, mut spec: NodeMaintenanceSpec) -> NodeMaintenanceSpec {
-        spec.volume_detach_timeout_seconds
-            .get_or_insert(VOLUME_DETACH_TIMEOUT_SECONDS);
         spec.load_balancers.take_if(|options| !options.exclude);
         if self.is_compatible() {
             spec.complete_on_uncordon = Some(true);
@@ -247,8 +239,8 @@ impl DrainOptions {
             spec.unmanaged_pods.get_or_insert(PodPolicy::Block);
             spec.empty_dir_pods.get_or_insert(PodPolicy::Block);
             spec.busy_pod_timeout_seconds.get_or_insert(0);
-            spec.entry_timeout_seconds
-                .get_or_insert(COMPATIBLE_ENTRY_TIMEOUT_SECONDS);
+            // kubectl evicts all pods at once, so not even a plan with entries of its own is strict.
+            spec.entry_timeout_seconds.get_or_insert(ENTRY_TIMEOUT_SECONDS);
             spec.ttl_seconds_after_complete
                 .get_or_insert(COMPATIBLE_TTL_SECONDS);
         }
@@ -285,9 +277,9 @@ mod tests {
 
     #[test]
     fn each_flag_sets_its_field_and_no_other() {
-        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300});
+        let plain = json!({"nodeSelector": null, "stage": "Drain"});
         let compatible = json!({
-            "nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "entryTimeoutSeconds": 30, "completeOnUncordon": true,
+            "nodeSelector": null, "stage": "Drain", "entryTimeoutSeconds": 30, "completeOnUncordon": true,
             "daemonSetPods": "Ignore", "unmanagedPods": "Block", "emptyDirPods": "Block", "ttlSecondsAfterComplete": 600,
             "busyPodTimeoutSeconds": 0,
         });

@@ -1,8 +1,9 @@
-//! Reduces a pod's containers to the two facts that the pod cache keeps: whether the first has a readiness probe, and what they
-//! write to emptyDir volumes.
+//! Reduces a pod's containers to the two facts that the pod cache keeps: whether the first has a readiness probe, and which
+//! emptyDir volumes a drain must not destroy.
 
-use drydock_drain::local_data::{self, VolumeContent};
+use drydock_drain::empty_dirs::EmptyDirs;
 use k8s_openapi::api::core::v1::{self, EmptyDirVolumeSource, VolumeMount};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -36,12 +37,13 @@ impl Containers {
     }
 }
 
-/// [`local_data::empty_dir_content`] of a pod with these containers, and with emptyDir volumes of these names and mediums.
-pub(super) fn empty_dir_content<'a>(
+/// [`EmptyDirs::of`] a pod with this metadata and these containers, and with emptyDir volumes of these names and mediums.
+pub(super) fn empty_dirs<'a>(
+    metadata: &ObjectMeta,
     empty_dirs: impl Iterator<Item = (&'a str, Option<&'a str>)>,
     main: Containers,
     init: Containers,
-) -> Option<VolumeContent> {
+) -> EmptyDirs {
     let volume = |(name, medium): (&str, Option<&str>)| v1::Volume {
         name: name.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource {
@@ -52,47 +54,57 @@ pub(super) fn empty_dir_content<'a>(
     };
     let volumes: Vec<_> = empty_dirs.map(volume).collect();
     if volumes.is_empty() {
-        return None;
+        return EmptyDirs::default();
     }
-    local_data::empty_dir_content(&v1::Pod {
+    EmptyDirs::of(&v1::Pod {
+        metadata: ObjectMeta {
+            annotations: metadata.annotations.clone(),
+            ..ObjectMeta::default()
+        },
         spec: Some(v1::PodSpec {
             volumes: Some(volumes),
             containers: main.typed(),
             init_containers: Some(init.typed()),
             ..v1::PodSpec::default()
         }),
-        ..v1::Pod::default()
+        status: None,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use drydock_drain::busy::SAFE_TO_EVICT;
+    use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
     use serde_json::json;
 
     use super::*;
     use crate::fixtures::pod;
 
     #[test]
-    fn the_cache_judges_empty_dirs_by_their_medium_and_their_mounts() {
-        use VolumeContent::{Data, Disposable};
-        let mount = |is_read_only: bool| json!([{"name": "v", "mountPath": "/var/lib/postgresql/data", "readOnly": is_read_only}]);
+    fn the_cache_judges_empty_dirs_by_their_mounts_and_the_annotations() {
+        let mount =
+            |is_read_only: bool| json!([{"name": "v", "mountPath": "/tmp", "readOnly": is_read_only}]);
         let writer = json!([{"volumeMounts": mount(false)}]);
+        let reader = json!([{"volumeMounts": mount(true)}]);
         let sidecar = json!([{"restartPolicy": "Always", "volumeMounts": mount(false)}]);
-        for (medium, main, init, expected) in [
-            ("", writer.clone(), json!(null), Data),
-            ("Memory", writer.clone(), json!(null), Disposable),
-            ("", json!([{"volumeMounts": mount(true)}]), writer, Disposable),
-            ("", json!([{}]), sidecar, Data),
+        let none = json!(null);
+        for (annotations, main, init, expected) in [
+            (json!({}), &writer, &none, "v"),
+            (json!({DISPOSABLE_VOLUMES: "v"}), &writer, &none, ""),
+            (json!({SAFE_TO_EVICT: "true"}), &writer, &none, ""),
+            (json!({}), &reader, &writer, ""),
+            (json!({}), &reader, &sidecar, "v"),
         ] {
-            let volumes = json!([{"name": "v", "emptyDir": {"medium": medium}}]);
+            let volumes = json!([{"name": "v", "emptyDir": {"medium": "Memory"}}]);
             let spec = json!({"volumes": volumes, "containers": main, "initContainers": init});
-            let cached = pod(&json!({"spec": spec})).spec;
+            let cached = pod(&json!({"metadata": {"annotations": annotations}, "spec": spec})).spec;
+            assert!(cached.empty_dirs.has_any && cached.volumes.is_empty());
             assert_eq!(
-                (cached.empty_dir, cached.volumes),
-                (Some(expected), vec![]),
-                "{spec}"
+                cached.empty_dirs.undeclared.join(" "),
+                expected,
+                "{annotations} {spec}"
             );
         }
-        assert_eq!(pod(&json!({})).spec.empty_dir, None);
+        assert_eq!(pod(&json!({})).spec.empty_dirs, EmptyDirs::default());
     }
 }

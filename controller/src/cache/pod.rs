@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::noderollout;
 use drydock_connect::objects::Api;
 use drydock_drain::busy::{self, DoNotEvict};
-use drydock_drain::local_data::VolumeContent;
+use drydock_drain::empty_dirs::{DISPOSABLE_VOLUMES, EmptyDirs};
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::rollout::PodProgress;
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
@@ -105,6 +105,7 @@ impl From<SentPod> for Pod {
         let bound_at = bound_at
             .or(metadata.creation_timestamp.as_ref())
             .map(|time| time.0);
+        let metadata = metadata.trimmed();
         let readiness = status.conditions.iter().find(|one| one.type_ == "Ready");
         let unready_since = readiness
             .filter(|one| !one.is_ready())
@@ -123,7 +124,7 @@ impl From<SentPod> for Pod {
             Volume::EmptyDir { name, medium } => Some((&**name, medium.as_deref())),
             _ => None,
         });
-        spec.empty_dir = containers::empty_dir_content(empty_dirs, main, init);
+        spec.empty_dirs = containers::empty_dirs(&metadata, empty_dirs, main, init);
         spec.volumes
             .retain(|volume| matches!(volume, Volume::Claim(_) | Volume::Ephemeral(_)));
         spec.volumes.shrink_to_fit();
@@ -150,7 +151,6 @@ impl From<SentPod> for Pod {
         {
             *message = excerpt::cut(message, MAX_MESSAGE_BYTES).into();
         }
-        let metadata = metadata.trimmed();
         if !metadata
             .labels
             .iter()
@@ -243,10 +243,10 @@ pub struct PodSpec {
     /// containers are ignored, because a batch task may have a sidecar with a probe.
     #[serde(skip)]
     pub is_probed: bool,
-    /// The most valuable content of the pod's emptyDir volumes; `None` if it has none.
+    /// The pod's emptyDir volumes.
     #[serde(skip)]
-    pub empty_dir: Option<VolumeContent>,
-    /// Empty in the cache: it keeps only `is_probed` and `empty_dir`.
+    pub empty_dirs: EmptyDirs,
+    /// Empty in the cache: it keeps only `is_probed` and `empty_dirs`.
     #[serde(default)]
     containers: Containers,
     #[serde(default)]
@@ -673,6 +673,7 @@ fn is_read(key: &str) -> bool {
         || [
             busy::DO_NOT_DISRUPT,
             busy::SAFE_TO_EVICT,
+            DISPOSABLE_VOLUMES,
             karpenter::RECORD_ANNOTATION,
         ]
         .contains(&key)

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use drydock_client::evictionhook::{EvictionHook, NAME_LABEL};
+use drydock_client::evictionhook::{EvictionHook, NAME_LABEL, hook_name};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::DRAIN_TAINT;
 use drydock_drain::hooks::{self, EvictionRanking, slots, target};
+use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::node_conditions::{self, DRAINED};
 use drydock_drain::node_drain::is_being_drained;
 use drydock_drain::surge::controller_of;
@@ -177,6 +178,27 @@ impl Stores {
     #[must_use]
     pub fn request_of(&self, pod: &Pod) -> Option<Arc<EvictionRequest>> {
         self.requests.get(pod.namespace(), pod.uid())
+    }
+
+    /// Whether one of these interceptors of the pod lifts its protection. `is_named` says whether the pod itself names one.
+    pub fn protection_lift<'a>(
+        &self,
+        pod: &Pod,
+        interceptors: impl Iterator<Item = &'a str>,
+        is_named: impl Fn(&str) -> bool,
+    ) -> ProtectionLift {
+        let each = interceptors.map(|name| {
+            let hook = hook_name(name).and_then(|hook| self.hooks.get(pod.namespace(), hook));
+            // An EvictionInterceptor is named after its interceptor, with `.` for `/`.
+            let rule = self.interceptors.get("", &name.replace('/', "."));
+            ProtectionLift::by(
+                name,
+                is_named(name),
+                rule.as_deref().into_iter(),
+                hook.as_deref().into_iter(),
+            )
+        });
+        each.max().unwrap_or_default()
     }
 
     /// The pod's request, unless it is finished.

@@ -55,6 +55,8 @@ pub struct LastCheckFacts {
     pub is_catching_up: bool,
     /// Whether the request's only requester is a NodeMaintenance that was completed or deleted, and has yet to withdraw.
     pub is_maintenance_over: bool,
+    /// Whether the request's only requester is a NodeMaintenance that has come to protect the pod, and has yet to withdraw.
+    pub is_protected: bool,
     /// Whether the pod's deadline has passed, the pod is terminating, or the bridge no longer waits for the pod's interceptors.
     pub is_out_of_time: bool,
     /// Whether the request has reached the time from which it bypasses PDBs.
@@ -94,6 +96,7 @@ impl LastCheckFacts {
             now: self.now,
             is_catching_up: false,
             is_maintenance_over: self.is_maintenance_over,
+            is_protected: self.is_protected,
             is_out_of_time: true,
             ignores_budgets: self.ignores_budgets,
             is_killed_anyway: self.is_killed_anyway,
@@ -127,6 +130,8 @@ pub enum EvictionBlocker {
     CatchingUp,
     /// The maintenance that requested the eviction has ended.
     MaintenanceOver,
+    /// The maintenance no longer allows the loss of the pod or of its emptyDir data.
+    Protected,
     /// A hook's Job is still pending. The eviction could free the capacity that the Job needs, and the Job would then act on
     /// whichever pod has taken over this pod's name or IP address.
     UnstartedJob,
@@ -174,6 +179,9 @@ impl fmt::Display for EvictionBlocker {
             }
             Self::MaintenanceOver => {
                 f.write_str("The maintenance has ended, and is withdrawing this request.")
+            }
+            Self::Protected => {
+                f.write_str("The maintenance no longer allows the loss of this pod or of its emptyDir data.")
             }
             Self::UnstartedJob => {
                 f.write_str("Waiting for the deletion of a hook's Job that has not started.")
@@ -224,7 +232,7 @@ pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBl
     let cause = facts
         .is_catching_up
         .then_some(EvictionBlocker::CatchingUp)
-        .or_else(|| maintenance_over(evictor, facts))
+        .or_else(|| withdrawing_maintenance(evictor, facts))
         .or_else(|| unstarted_job(evictor, facts))
         .or_else(|| changed_since_interceptors(facts))
         .or_else(|| unconfirmed_failure(evictor, facts))
@@ -242,13 +250,17 @@ pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBl
     Err(EvictionBlocked { cause, next })
 }
 
-fn maintenance_over(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+fn withdrawing_maintenance(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     let is_exempt = match evictor {
         Evictor::Controller | Evictor::DaemonSet | Evictor::HandOver => false,
         // The bridge's caller wants the eviction, with or without the maintenance.
         Evictor::Bridge => true,
     };
-    (facts.is_maintenance_over && !is_exempt).then_some(EvictionBlocker::MaintenanceOver)
+    let over = facts
+        .is_maintenance_over
+        .then_some(EvictionBlocker::MaintenanceOver);
+    let protected = facts.is_protected.then_some(EvictionBlocker::Protected);
+    over.or(protected).filter(|_| !is_exempt)
 }
 
 fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {

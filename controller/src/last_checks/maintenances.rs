@@ -7,10 +7,13 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
+use drydock_drain::empty_dirs::is_safe_to_evict;
 use drydock_drain::history::is_replica;
+use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::plan::{self, DrainRules, PodTreatment};
 use drydock_drain::pods::{self, PodProfile};
+use drydock_drain::surge;
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -74,6 +77,30 @@ pub(super) fn is_for_ended_maintenance(
         .is_some_and(|node| ending.any(|one| MaintenanceNodes::of(one).contains(&node)))
 }
 
+/// Whether only maintenances want the pod evicted, and one of them protects it by now: the pod has lost its annotation, or its hook
+/// was deleted or no longer blocks.
+///
+/// The maintenance then withdraws from the request. But a request that no longer waits for a hook would evict the pod sooner.
+pub(super) fn is_protected(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
+    let mut profile = profile(pod);
+    let can_be_protected = !profile.has_controller || profile.has_empty_dir;
+    if !(can_be_protected && request.spec.requesters.len() == 1 && is_for_maintenance(request)) {
+        return false;
+    }
+    let Some(NodeDrainPlans(plans)) = NodeDrainPlans::of(stores, pod, now) else {
+        return false;
+    };
+    let interceptors = request
+        .status
+        .iter()
+        .flat_map(|status| &status.target_interceptors);
+    // How an interceptor came to apply to the pod was judged before the request, and cannot change what the interceptor saves.
+    let lift = stores.protection_lift(pod, interceptors.map(|one| one.name.as_str()), |_| true);
+    profile.is_protection_lifted = lift == ProtectionLift::Lifted;
+    let rules = plans.iter().map(|(rules, _)| (rules, ()));
+    plan::protectors(&profile, rules).next().is_some()
+}
+
 /// The maintenances that drain the pod's node, each with the start of its stage Drain.
 fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenance>, Timestamp)> {
     let node = stores.node_of(pod);
@@ -126,7 +153,7 @@ impl NodeDrainPlans {
     }
 }
 
-/// The pod as a drain plan sees it. Only the fields that affect a plan's order and waits are accurate.
+/// The pod as a drain plan sees it. It knows nothing of the scheduling gate, or of the pod's interceptors.
 fn profile(pod: &Pod) -> PodProfile<'_> {
     PodProfile {
         pod_type: pods::pod_type(&pod.metadata).rank().unwrap_or_default(),
@@ -136,8 +163,10 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
         is_terminal: pod.is_terminal(),
         is_tolerant_daemon_set_pod: pod.is_tolerant_daemon_set_pod(),
         has_opted_in: false,
-        has_controller: pod.controller_owner().is_some(),
-        empty_dir: pod.spec.empty_dir,
+        has_controller: surge::controller_of(&pod.metadata).is_some(),
+        is_safe_to_evict: is_safe_to_evict(&pod.metadata),
+        has_empty_dir: pod.spec.empty_dirs.has_any,
+        has_undeclared_empty_dir: !pod.spec.empty_dirs.undeclared.is_empty(),
         is_protection_lifted: false,
         is_of_job: pod.controller_owner().is_some_and(|(kind, _)| kind == "Job"),
         busy: pod.busy(),

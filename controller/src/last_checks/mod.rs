@@ -44,8 +44,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 pub use self::decide::{EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, ResumedWait, decide};
 use self::hand_over::{halfway_to_kill, unstarted_job_until};
 pub use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
-use self::maintenances::is_for_ended_maintenance;
 pub use self::maintenances::{NodeDrainPlans, prolongs_outage};
+use self::maintenances::{is_for_ended_maintenance, is_protected};
 use self::pins::NodePins;
 pub use self::resumed::Rechecks;
 use self::rolling_updates::RollingUpdates;
@@ -119,6 +119,7 @@ impl LastChecks {
             now,
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
             is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
+            is_protected: request.is_some_and(|one| is_protected(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
                 || request.and_then(deadlines::deadline).is_some_and(|at| at <= now),
             ignores_budgets: request

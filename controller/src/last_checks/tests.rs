@@ -137,6 +137,40 @@ async fn a_mark_that_is_set_during_a_surge_holds_until_the_timeout_for_busy_pods
 }
 
 #[tokio::test]
+async fn a_maintenance_evicts_no_data_once_the_hook_that_saves_it_is_gone_or_may_fail() {
+    let maintenance = json!({"name": NODE_MAINTENANCE_REQUESTER});
+    for (on_failure, requesters, expected) in [
+        (Some("Block"), json!([maintenance]), false),
+        (Some("Continue"), json!([maintenance]), true),
+        (None, json!([maintenance]), true),
+        (None, json!([maintenance, {"name": "admin.example.com"}]), false),
+    ] {
+        let scene = Scene::behind(Obstacle::None);
+        let drains = json!({"maintenances": [{"name": "m", "uid": "m", "stage": "Drain"}]});
+        scene.stores.nodes.put(typed(json!({
+            "metadata": {"name": "one", "annotations": {STATUS_ANNOTATION: drains.to_string()}},
+        })));
+        let drain = json!({"metadata": {"name": "m", "uid": "m"}, "spec": {"stage": "Drain", "unmanagedPods": "Evict"}});
+        scene.stores.maintenances.put(typed(drain));
+        if on_failure.is_some() {
+            scene.stores.hooks.put(typed(json!({
+                "metadata": {"name": "backup", "namespace": "shop"},
+                "spec": {"podSelector": {"matchLabels": {"app": "db"}}, "wait": {}, "onFailure": on_failure},
+            })));
+        }
+        let pod = ready_pod(&json!({"spec": {
+            "volumes": [{"name": "data", "emptyDir": {}}], "containers": [{"volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
+        }}));
+        let hook = drydock_client::evictionhook::interceptor_name("backup");
+        let request = typed(
+            json!({"spec": {"requesters": requesters}, "status": {"targetInterceptors": [{"name": hook}]}}),
+        );
+        let is_protected = super::is_protected(&scene.stores, &request, &pod, at(NOW));
+        assert_eq!(is_protected, expected, "{on_failure:?} {requesters}");
+    }
+}
+
+#[tokio::test]
 async fn a_rolling_update_gets_the_disruption_of_a_pdb_that_has_just_opened() {
     for (revision, expected) in [("old", None), ("new", Some(EvictionBlocker::RollingUpdate))] {
         let scene = Scene::behind(Obstacle::None);

@@ -20,10 +20,12 @@ use super::{
     Explanation, Facts, PodEvictionState, blocker, budget, hooks, last_reason_to_leave_last, limit, order,
     sentences as text, victims,
 };
+use crate::empty_dirs::{self, DISPOSABLE_VOLUMES};
 use crate::hints::{CONTROLLER_DOWN, hint};
 use crate::missing_nodes::MissingNodes;
 use crate::owner::ReplicaSetOwner;
 use crate::phrases;
+use crate::plan::Protection;
 use crate::pods::{self, CordonBypass};
 use crate::surge::Detachment;
 use crate::times::until;
@@ -202,7 +204,8 @@ impl PodAdviser<'_> {
                 let evict = self.evict(
                     "An eviction deletes this pod's local data for good. Save the data, then evict the pod:",
                 );
-                std::iter::once(evict).chain(self.for_protected_pod()).collect()
+                let declare = self.declare_volumes().into_iter();
+                declare.chain([evict]).chain(self.for_protected_pod()).collect()
             }
             Reason::LoadBalancer => vec![text_only(text::AWAIT_LOAD_BALANCERS)],
             Reason::HookSlot | Reason::HookFailed => self.for_hooks(),
@@ -482,6 +485,23 @@ impl PodAdviser<'_> {
                 self.explanation.pod, self.explanation.namespace
             ),
         )
+    }
+
+    /// The advice to declare the pod's emptyDir volumes disposable, if that would end its protection in every drain of its node.
+    fn declare_volumes(&self) -> Option<Advice> {
+        let (pod, protections) = (self.facts.pod?, order::protections(self.facts));
+        let would_end = |(maintenance, protection): &(&NodeMaintenance, Protection)| {
+            *protection == Protection::EmptyDir && protection.heeds_annotations(&maintenance.spec)
+        };
+        (!protections.is_empty() && protections.iter().all(would_end)).then(|| {
+            let value = shell::quoted(&empty_dirs::complete_declaration(pod));
+            with_command(
+                "If the pod can lose these emptyDir volumes, declare them disposable. For later drains, put the same \
+                 annotation into the pod's template:",
+                format!("kubectl annotate {} --overwrite {DISPOSABLE_VOLUMES}={value}", self.pod()),
+            )
+            .risky()
+        })
     }
 
     fn for_protected_pod(&self) -> impl Iterator<Item = Advice> {

@@ -7,7 +7,8 @@ use drydock_client::reason::Reason;
 
 use super::steps::{Advice, text_only, with_command};
 use super::{Explanation, Facts, PodEvictionState};
-use crate::local_data::{VolumeContent, empty_dir_content};
+use crate::empty_dirs::likely_content;
+use crate::local_data::VolumeContent;
 use crate::shell;
 use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
 use crate::workloads::{WorkloadSummary, owner};
@@ -21,7 +22,7 @@ pub(super) fn missing(
 ) -> Vec<Advice> {
     let cause = format!("Drydock does not start a replacement before the eviction: {skip}.");
     // A replacement would start without that data, and answer beside the pod that has it.
-    let has_data = facts.pod.and_then(empty_dir_content) == Some(VolumeContent::Data);
+    let has_data = facts.pod.and_then(likely_content) == Some(VolumeContent::Data);
     let Some(command) = workload.opt_in_command().filter(|_| !has_data) else {
         return vec![text_only(cause)];
     };

@@ -135,12 +135,10 @@ pub(super) fn pod_in_possible_deadlock<'a>(
         .filter(|one| one.reason != Reason::OwnPod.as_str())
         .peekable();
     blockers.peek()?;
-    if maintenance.spec.entry_timeout_seconds.is_some()
-        || !blockers.all(|one| Reason::is_by_budget(&one.reason))
-    {
+    let rules = DrainRules::of_maintenance(maintenance);
+    if rules.entry_timeout_seconds().is_some() || !blockers.all(|one| Reason::is_by_budget(&one.reason)) {
         return None;
     }
-    let rules = DrainRules::of_maintenance(maintenance);
     let entry = |pod: &Pod| match rules.treat(&PodProfile::of(pod)) {
         PodTreatment::Evict(entry) if pods::pod_type(&pod.metadata) == PodType::Default => Some(entry),
         _ => None,

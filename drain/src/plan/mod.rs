@@ -5,21 +5,23 @@
 //! annotation or label. A *hook* is an EvictionHook. The *drain taint* keeps DaemonSet pods off a drained node.
 
 mod entry;
+mod protection;
 
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
 use drydock_client::nodemaintenance::{
-    BUSY_POD_TIMEOUT_SECONDS, DEFAULT_PLAN_PRIORITIES, DaemonSetPods, DrainPlanEntry, NodeMaintenance,
-    NodeMaintenanceSpec, PodPolicy, PodType,
+    BUSY_POD_TIMEOUT_SECONDS, DEFAULT_PLAN_PRIORITIES, DaemonSetPods, DrainPlanEntry, ENTRY_TIMEOUT_SECONDS,
+    NodeMaintenance, NodeMaintenanceSpec, PodType, VOLUME_DETACH_TIMEOUT_SECONDS,
 };
+use drydock_client::noderollout;
 use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::local_data::VolumeContent;
 use crate::pods::PodProfile;
 
 pub use crate::busy::DRAIN_LABEL;
 pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
+pub use protection::{OptionsOwner, Protection};
 
 /// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,57 +32,6 @@ pub enum PodTreatment {
     Block(usize, Protection),
     /// The pod is not evicted, and does not keep the node from being `Drained`.
     Stay(Exemption),
-}
-
-/// What a pod's eviction would destroy. A drain does not evict such a pod, unless the maintenance's spec allows it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protection {
-    /// No controller would recreate the pod.
-    Unmanaged,
-    /// The pod's emptyDir data would be lost.
-    EmptyDir,
-}
-
-impl Protection {
-    /// The reason in the blocker for such a pod.
-    #[must_use]
-    pub const fn reason(self) -> Reason {
-        match self {
-            Self::Unmanaged => Reason::UnmanagedPod,
-            Self::EmptyDir => Reason::EmptyDirPod,
-        }
-    }
-
-    /// The field of the maintenance's spec that forbids or allows the eviction.
-    #[must_use]
-    pub const fn field(self) -> &'static str {
-        match self {
-            Self::Unmanaged => "unmanagedPods",
-            Self::EmptyDir => "emptyDirPods",
-        }
-    }
-
-    /// The value of that field, if it is set.
-    #[must_use]
-    pub const fn policy(self, spec: &NodeMaintenanceSpec) -> Option<&PodPolicy> {
-        match self {
-            Self::Unmanaged => spec.unmanaged_pods.as_ref(),
-            Self::EmptyDir => spec.empty_dir_pods.as_ref(),
-        }
-    }
-
-    /// Whether that field forbids the eviction of a pod like this one, before any exception.
-    #[must_use]
-    pub fn covers(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>) -> bool {
-        match (self, self.policy(spec)) {
-            (_, Some(PodPolicy::Evict)) => false,
-            (Self::Unmanaged, _) => !pod.has_controller,
-            (Self::EmptyDir, None | Some(PodPolicy::EvictDisposable)) => {
-                pod.empty_dir > Some(VolumeContent::Disposable)
-            }
-            (Self::EmptyDir, Some(PodPolicy::Block | PodPolicy::Other(_))) => pod.empty_dir.is_some(),
-        }
-    }
 }
 
 /// Why a drain lets a pod finish before it requests its eviction.
@@ -158,8 +109,11 @@ pub enum Exemption {
     NoEntry,
 }
 
-/// The spec of a maintenance, compiled. If `daemonSetPods`, `unmanagedPods` or `emptyDirPods` has a value that this version does
-/// not know, it counts as the value that does not evict.
+/// The spec of a maintenance, compiled. The meaning of an unset field is decided here, and not stored, so that every way to start a
+/// drain gets the same defaults, and GitOps tools see no drift.
+///
+/// If `daemonSetPods`, `unmanagedPods` or `emptyDirPods` has a value that this version does not know, it counts as the value that
+/// does not evict.
 #[derive(Debug, Clone)]
 pub struct DrainRules {
     /// The entries of the drain plan, in the order in which they are drained.
@@ -170,6 +124,8 @@ pub struct DrainRules {
     pub has_gate: bool,
     /// Whether the maintenance [is a shutdown's](is_shutdown).
     pub is_shutdown: bool,
+    /// The NodeRollout that has created the maintenance.
+    rollout: Option<String>,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
 }
@@ -213,11 +169,13 @@ impl DrainRules {
         Self::of_stored(spec)
     }
 
-    /// The rules of a maintenance. Unlike its spec alone, they know whether it is a shutdown's.
+    /// The rules of a maintenance. Unlike its spec alone, they know whether it is a shutdown's or a rollout's.
     #[must_use]
     pub fn of_maintenance(maintenance: &NodeMaintenance) -> Self {
+        let labels = maintenance.metadata.labels.as_ref();
         Self {
             is_shutdown: is_shutdown(maintenance),
+            rollout: labels.and_then(|all| all.get(noderollout::NAME_LABEL)).cloned(),
             ..Self::of(&maintenance.spec)
         }
     }
@@ -229,6 +187,7 @@ impl DrainRules {
             entries: entries(&spec.drain_plan),
             has_gate: false,
             is_shutdown: false,
+            rollout: None,
             selector: match &spec.pod_selector {
                 None => Some(Selector::everything()),
                 Some(selector) => Selector::try_from(selector).ok(),
@@ -253,6 +212,24 @@ impl DrainRules {
     #[must_use]
     pub fn drains_daemon_sets(&self) -> bool {
         matches!(self.spec.daemon_set_pods, None | Some(DaemonSetPods::Drain))
+    }
+
+    /// Where the options of the maintenance of this name are changed.
+    #[must_use]
+    pub fn options_owner<'a>(&'a self, maintenance: &'a str) -> OptionsOwner<'a> {
+        let rollout = self.rollout.as_deref();
+        rollout.map_or(OptionsOwner::Maintenance(maintenance), OptionsOwner::Rollout)
+    }
+
+    /// How long PDBs may block an entry before the next one starts; `None` if the order is strict.
+    ///
+    /// Without a timeout, a storage pod whose PDB waits for its clients would block for ever if a client is in a later entry. But
+    /// whoever writes entries of their own has asked for an order.
+    #[must_use]
+    pub fn entry_timeout_seconds(&self) -> Option<i32> {
+        let is_default_plan = self.spec.drain_plan.iter().all(is_default_entry);
+        let default = is_default_plan.then_some(ENTRY_TIMEOUT_SECONDS);
+        self.spec.entry_timeout_seconds.or(default)
     }
 
     /// Whether `spec.podSelector` can leave pods out.
@@ -399,6 +376,26 @@ impl DrainRules {
 pub fn is_shutdown(maintenance: &NodeMaintenance) -> bool {
     let mut annotations = maintenance.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(SHUTDOWN_ANNOTATION))
+}
+
+/// Whether this is one of the entries that drydock-apiserver adds to every plan.
+#[must_use]
+pub fn is_default_entry(entry: &DrainPlanEntry) -> bool {
+    entry.pod_selector.is_none() && DEFAULT_PLAN_PRIORITIES.contains(&entry.pod_priority)
+}
+
+/// How long the drains of a node wait for its volumes to detach; `None` if they do not.
+///
+/// The longest wait counts, unless the node is shutting down: its remaining pods then need the time that is left.
+pub fn volume_detach_timeout_seconds<'a>(
+    drains: impl Iterator<Item = &'a DrainRules> + Clone,
+) -> Option<i32> {
+    let is_shutdown = drains.clone().any(|rules| rules.is_shutdown);
+    let each = drains.map(|rules| {
+        let seconds = rules.spec.volume_detach_timeout_seconds;
+        seconds.unwrap_or(VOLUME_DETACH_TIMEOUT_SECONDS)
+    });
+    each.max().filter(|seconds| *seconds > 0 && !is_shutdown)
 }
 
 /// The drains of a node that forbid the pod's eviction, each with its first reason. `drains` has each drain's rules, and a value

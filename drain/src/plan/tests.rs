@@ -84,11 +84,7 @@ fn each_option_changes_the_treatment_of_its_pods_only() {
             job_of(drydock_client::evictionhook::NAME_LABEL),
             [Evict(0); 3],
         ),
-        (
-            "Job",
-            job_of(drydock_client::noderollout::UID_LABEL),
-            [Evict(0); 3],
-        ),
+        ("Job", job_of(noderollout::UID_LABEL), [Evict(0); 3]),
         (
             "DaemonSet",
             data.clone(),
@@ -112,6 +108,64 @@ fn each_option_changes_the_treatment_of_its_pods_only() {
         profile.is_protection_lifted = true;
         assert_eq!(options[2].treat(&profile), expected[0], "{pod:?}");
     }
+}
+
+#[test]
+fn an_annotation_frees_a_pod_unless_the_field_is_block() {
+    let options = [
+        json!({}),
+        json!({"emptyDirPods": "EvictDisposable", "unmanagedPods": "Block"}),
+        json!({"emptyDirPods": "Block"}),
+    ]
+    .map(rules);
+    let (all, listed) = (
+        json!({crate::busy::SAFE_TO_EVICT: "true"}),
+        json!({crate::empty_dirs::DISPOSABLE_VOLUMES: "v"}),
+    );
+    let (bare, data) = (Block(0, Unmanaged), Block(0, EmptyDir));
+    for (kind, annotations, expected) in [
+        ("Job", &all, [Evict(0), Evict(0), data]),
+        ("Job", &listed, [Evict(0), Evict(0), data]),
+        ("", &all, [Evict(0), bare, data]),
+        ("", &listed, [bare; 3]),
+        (
+            "DaemonSet",
+            &listed,
+            [Evict(4), Evict(4), Stay(Exemption::EmptyDir)],
+        ),
+    ] {
+        let pod = pod(
+            kind,
+            json!({"metadata": {"annotations": annotations}, "spec": with_data()["spec"]}),
+        );
+        let found = options.each_ref().map(|rules| rules.treat(&PodProfile::of(&pod)));
+        assert_eq!(found, expected, "{kind} {annotations}");
+    }
+}
+
+#[test]
+fn only_a_plan_with_entries_of_its_own_is_strict() {
+    let own = json!([{"podType": "Default", "podPriority": 5}]);
+    let selective =
+        json!([{"podType": "Default", "podPriority": i32::MAX, "podSelector": {"matchLabels": {"a": "b"}}}]);
+    for (spec, expected) in [
+        (json!({}), Some(30)),
+        (json!({"entryTimeoutSeconds": 0}), Some(0)),
+        (json!({"drainPlan": own}), None),
+        (json!({"drainPlan": selective}), None),
+        (json!({"drainPlan": own, "entryTimeoutSeconds": 9}), Some(9)),
+    ] {
+        assert_eq!(rules(spec.clone()).entry_timeout_seconds(), expected, "{spec}");
+    }
+}
+
+#[test]
+fn the_advice_for_a_maintenance_of_a_rollout_names_the_template() {
+    let child = json!({"metadata": {"labels": {noderollout::NAME_LABEL: "pool"}}});
+    let child = DrainRules::of_maintenance(&serde_json::from_value(child).unwrap());
+    let advice = EmptyDir.advise(child.options_owner("pool-a"));
+    let patch = r#"noderollouts.v1alpha3.coordination.k8s.io pool --type=merge -p '{"spec":{"template":{"emptyDirPods":"Evict"}}}'"#;
+    assert!(advice.ends_with(patch), "{advice}");
 }
 
 #[test]

@@ -14,7 +14,8 @@ use super::report::Severity::{Notes, Warns};
 use super::scheduler::is_tied_to_node;
 use crate::busy::NOT_WAITING;
 use crate::checks::Check;
-use crate::local_data::{VolumeContent, empty_dir_content, written_claims, written_host_path};
+use crate::empty_dirs::likely_content;
+use crate::local_data::{VolumeContent, written_claims, written_host_path};
 use crate::names::{sanitized, truncated};
 use crate::placement::claims;
 use crate::plan::{self, CompletionWait, DrainRules};
@@ -117,8 +118,8 @@ fn lost_work(pod: &Pod, awaited: HookWaitLimit, work: WorkOutcome, now: Timestam
 }
 
 /// Advice for a pod without an owner that does not seem to end by itself.
-const AWAIT_OWNER: &str = "If the pod is deleted once it is idle, as a notebook server is, an EvictionHook with spec.wait waits for that. \
-    Otherwise run it under a controller.";
+const AWAIT_OWNER: &str = "If the pod is deleted once it is idle, as a notebook server is, an EvictionHook with spec.wait and \
+    onFailure: Block waits for that. Otherwise run it under a controller.";
 
 fn unmanaged(pod: &Pod) -> Finding {
     match operators::of_pod(&pod.metadata) {
@@ -149,10 +150,10 @@ fn lost_empty_dir(content: VolumeContent) -> Finding {
         VolumeContent::Unknown => Notes
             .finding(Check::EmptyDir, message)
             .because("the emptyDir volumes are emptied"),
-        VolumeContent::Disposable => Notes
+        VolumeContent::Cache => Notes
             .finding(
                 Check::ScratchVolume,
-                "The emptyDir volumes of these pods look like caches, and are emptied.",
+                "The emptyDir volumes of these pods are disposable or look like caches, and are emptied.",
             )
             .because("the caches in emptyDir volumes are emptied"),
     }
@@ -197,7 +198,7 @@ pub(super) fn check(
     } else if subject.is_task && !waits {
         findings.extend(lost_work(pod, awaited, work, now));
     }
-    findings.extend(empty_dir_content(pod).map(lost_empty_dir));
+    findings.extend(likely_content(pod).map(lost_empty_dir));
     if found.has_scheduling_group() {
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. Those pods are not checked.";
         findings.push(Warns.finding(Check::PodGroup, message));

@@ -72,7 +72,7 @@ pub use self::index::SelectorIndex;
 pub use self::interception::InterceptorIndex;
 pub use self::parsed_pod::ParsedPod;
 pub use self::pod_summary::{PackedPod, PodPacker, PodSummary};
-pub use self::protected::protected_pods;
+pub use self::protected::{ProtectedPod, protected_pods};
 use self::report::FindingCollector;
 pub use self::report::{Finding, Severity};
 use self::scope::{SchedulingOrder, SimulatedDrain};

@@ -190,9 +190,10 @@ impl Scene {
     }
 
     #[track_caller]
-    fn says(&self, words: &str) {
+    fn says(&self, words: &str) -> &Self {
         let all = format!("{:?}", self.predict());
         assert!(all.contains(words), "{all}");
+        self
     }
 }
 
@@ -454,6 +455,9 @@ fn options_decide_which_pods_stay_or_block() {
         "pods.0.metadata.annotations",
         json!({LIST_ANNOTATION: "a.example.com"}),
     )
+    .finds("!UnmanagedPod")
+    .says("no EvictionInterceptor with onFailure: Block")
+    .with("spec.unmanagedPods", "Evict")
     .finds("?Unmanaged InterceptorUnknown");
     scene("a")
         .owned_by("Node")
@@ -479,7 +483,13 @@ fn options_decide_which_pods_stay_or_block() {
         .finds("?EmptyDir")
         .with("spec.emptyDirPods", Value::Null)
         .owned_by("Job")
-        .finds("!EmptyDirPod");
+        .finds("!EmptyDirPod")
+        .says("would be lost: a. ")
+        .with(
+            "pods.0.metadata.annotations",
+            json!({crate::empty_dirs::DISPOSABLE_VOLUMES: "a"}),
+        )
+        .finds("?Job ScratchVolume");
     agent.with("spec.daemonSetPods", "Ignore").finds("DaemonSetPod");
     agent
         .with("pods.0.spec.schedulingGroup", json!({}))
@@ -503,9 +513,13 @@ fn options_decide_which_pods_stay_or_block() {
         .with("pods.1.spec.priority", 2_000_000_000)
         .with("pods.1.metadata.labels.app", "db");
     later
+        .finds("!BudgetNever Protected")
+        .with(
+            "spec.drainPlan",
+            json!([{"podType": "Default", "podPriority": 5}]),
+        )
         .finds("!BudgetNever NotReached Protected")
-        .says("--entry-timeout");
-    later
+        .says("--entry-timeout")
         .with("spec.entryTimeoutSeconds", 30)
         .finds("!BudgetNever Protected");
 }

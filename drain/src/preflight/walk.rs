@@ -21,10 +21,11 @@ use super::scope::{ContendedResources, SimulatedDrain};
 use super::shared_claims;
 use super::simulation::{EvictionResult, Simulation};
 use crate::checks::Check;
+use crate::empty_dirs::EmptyDirs;
 use crate::explain::why_it_stays;
-use crate::interceptors::DeclaredInterceptors;
+use crate::interceptors::{DeclaredInterceptors, ProtectionLift};
 use crate::placement::Placement;
-use crate::plan::{PodTreatment, Protection};
+use crate::plan::{DrainRules, PodTreatment, Protection};
 use crate::pod_fields;
 use crate::pods::{self, PodProfile};
 
@@ -69,14 +70,17 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
     for target in &targets {
         let pod = &target.found.pod;
         let (end, mut findings) = match target.protection {
-            Some(protection) => (EvictionResult::Blocked, vec![protected(protection)]),
+            Some(protection) => (
+                EvictionResult::Blocked,
+                vec![protected(protection, target, rules)],
+            ),
             None => simulation.evict(target.found, &target.declared),
         };
         if end == EvictionResult::Gone && !drain.is_plain {
             steps.extend(step(cluster, target, &simulation));
         }
         match end {
-            EvictionResult::BlockedByBudget if rules.spec.entry_timeout_seconds.is_some() => {
+            EvictionResult::BlockedByBudget if rules.entry_timeout_seconds().is_some() => {
                 reached = reached.min(target.entry.max(last_default));
             }
             EvictionResult::BlockedByBudget | EvictionResult::Blocked => reached = reached.min(target.entry),
@@ -139,23 +143,20 @@ fn step<'a>(
     })
 }
 
-fn protected(protection: Protection) -> Finding {
-    match protection {
-        Protection::Unmanaged => Blocks
-            .finding(
-                Check::UnmanagedPod,
-                "The pod has no controller, so the drain does not evict it. With --unmanaged-pods=evict the drain does, \
-                and nothing recreates the pod.",
-            )
-            .because("the pod has no controller, and --unmanaged-pods is not evict"),
-        Protection::EmptyDir => Blocks
-            .finding(
-                Check::EmptyDirPod,
-                "The pod has an emptyDir volume, so the drain does not evict it. With --emptydir-pods=evict the drain \
-                does, and the data is lost.",
-            )
-            .because("the pod has an emptyDir volume, and --emptydir-pods is not evict"),
-    }
+fn protected(protection: Protection, target: &PlannedPod<'_>, rules: &DrainRules) -> Finding {
+    let volumes = EmptyDirs::of(&target.found.pod).undeclared;
+    let loss = protection.describe(&rules.spec, &volumes, &target.declared.lift);
+    let (check, cause) = match protection {
+        Protection::Unmanaged => (Check::UnmanagedPod, "the pod has no controller"),
+        Protection::EmptyDir => (Check::EmptyDirPod, "the pod has an emptyDir volume"),
+    };
+    let flag = protection.flag();
+    Blocks
+        .finding(
+            check,
+            format!("{loss} With {flag}=evict, the drain evicts the pod anyway."),
+        )
+        .because(format!("{cause}, and {flag} is not evict"))
 }
 
 /// The pods that have to leave, in the order of the plan. Adds findings to `report` about pods that stay, and about Drydock's own
@@ -187,7 +188,7 @@ fn targets<'a>(
             cluster.interceptors.of(found)
         };
         let treatment = rules.treat(&PodProfile {
-            is_protection_lifted: declared.lifts_protection,
+            is_protection_lifted: declared.lift == ProtectionLift::Lifted,
             ..PodProfile::of(pod)
         });
         let mut stays = false;

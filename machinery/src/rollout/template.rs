@@ -1,10 +1,10 @@
 //! The NodeMaintenance that a rollout creates for a node.
 
 use drydock_client::nodemaintenance::{
-    DaemonSetPods, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Stage,
+    DaemonSetPods, ENTRY_TIMEOUT_SECONDS, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement,
+    NodeSelectorTerm, Stage, VOLUME_DETACH_TIMEOUT_SECONDS,
 };
 use drydock_client::noderollout::{MUTABLE_TEMPLATE_FIELDS, MaintenanceTemplate, NodeRolloutSpec};
-use drydock_proto::kinds::noderollout::v1alpha3::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
 use serde_json::{Map, Value, json};
 
 /// The selector that names one node.

@@ -43,6 +43,10 @@ impl Workload {
         let mut annotations = Map::from_iter([
             ("prometheus.io/scrape".to_owned(), json!("true")),
             ("checksum/config".to_owned(), json!(format!("{number:064x}"))),
+            (
+                drydock_drain::empty_dirs::DISPOSABLE_VOLUMES.to_owned(),
+                json!("scratch"),
+            ),
         ]);
         if let Some(interceptor) = self.interceptor {
             let key = format!("interceptor.evictionrequest.coordination.k8s.io/priority_{interceptor}");

@@ -806,6 +806,14 @@ async fn maintenances_are_served_without_the_fields_of_the_newer_version() {
     let new = "/apis/coordination.k8s.io/v1alpha3/nodemaintenances";
     let object = json!({"metadata": {"name": "rack"}, "spec": {"nodeSelector": {"nodeSelectorTerms": [
         {"matchExpressions": [{"key": "rack", "operator": "In", "values": ["1"]}]}]}}});
+    let mut specs = Vec::new();
+    for (path, name, warnings) in [(old, "by-old", 1), (new, "by-new", 0)] {
+        let named = json!({"metadata": {"name": name}, "spec": object["spec"]});
+        let response = served.send(&format!("POST {path}"), &named).await;
+        assert_eq!(response.warnings.len(), warnings, "{name}");
+        specs.push(get(&served, new, name).await["spec"].take());
+    }
+    assert_eq!(specs[0], specs[1], "both versions store the same drain");
     let created = post(&served, old, &object).await;
     assert_eq!(created["apiVersion"], "coordination.k8s.io/v1alpha1");
     assert_eq!(created["spec"]["drainPlan"].as_array().unwrap().len(), 12);

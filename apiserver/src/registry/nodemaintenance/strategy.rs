@@ -1,6 +1,6 @@
 //! The strategy of NodeMaintenance: which rules run for which write.
 
-use drydock_client::nodemaintenance::{PodPolicy, Stage};
+use drydock_client::nodemaintenance::Stage;
 use drydock_machinery::field_error::ErrorList;
 use drydock_proto::kinds::nodemaintenance::KIND;
 use serde_json::{Value, json};
@@ -30,9 +30,6 @@ pub struct NodeMaintenanceStrategy;
 impl Strategy for NodeMaintenanceStrategy {
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
         complete_plan(object);
-        if context.origin == VersionOrigin::OtherVersion {
-            evict_every_pod(object);
-        }
         restored::annotate_if_from_velero(KIND.kind, object, context.now);
     }
 
@@ -45,6 +42,10 @@ impl Strategy for NodeMaintenanceStrategy {
 
     fn warnings_on_create(&self, object: &Value) -> Vec<String> {
         part(object, "spec").map_or_else(|_| Vec::new(), |spec| warnings::empty_term_warnings(&spec))
+    }
+
+    fn warning_on_create_through(&self, origin: VersionOrigin) -> Option<&'static str> {
+        (origin == VersionOrigin::OtherVersion).then_some(warnings::PODS_ARE_PROTECTED)
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
@@ -85,21 +86,6 @@ impl Strategy for NodeMaintenanceStrategy {
             ))
         };
         errors().unwrap_or_else(|errors: ErrorList| errors)
-    }
-}
-
-/// Stores what a create through v1alpha1 means. Its proposal evicts every pod at once, and has no field with which a client could
-/// lift a block.
-fn evict_every_pod(object: &mut Value) {
-    let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else {
-        return;
-    };
-    for (field, value) in [
-        ("unmanagedPods", json!(PodPolicy::Evict)),
-        ("emptyDirPods", json!(PodPolicy::Evict)),
-        ("busyPodTimeoutSeconds", json!(0)),
-    ] {
-        spec.entry(field).or_insert(value);
     }
 }
 

@@ -79,7 +79,10 @@ impl<S: Store> ResourceStore<S> {
                 errors
             }
         })?;
-        for warning in strategy.warnings_on_create(object) {
+        let of_version = strategy
+            .warning_on_create_through(context.origin)
+            .map(str::to_owned);
+        for warning in strategy.warnings_on_create(object).into_iter().chain(of_version) {
             request.caller.warnings.add(warning);
         }
         if let Some(completed) = self

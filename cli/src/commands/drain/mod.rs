@@ -4,8 +4,9 @@ pub(super) mod compatible;
 pub(super) mod protected;
 
 use drydock_client::nodemaintenance::{
-    DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
+    DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
 };
+use drydock_drain::plan::is_default_entry;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -115,7 +116,7 @@ async fn start(
         let object = maintenance::create(session, &name, &spec, None).await?;
         return Ok((name, object, done));
     };
-    let mut changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
+    let changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
         Error::Refused(format!(
             "the maintenance {name} exists and {why}: choose another name with --name"
         ))
@@ -130,10 +131,6 @@ async fn start(
     } else {
         let spec = flags.options.with_defaults(spec);
         summarize(session, nodes, &name, &spec, true, clock).await?;
-        changes = merged(
-            &changes,
-            &json!({"volumeDetachTimeoutSeconds": spec.volume_detach_timeout_seconds}),
-        )?;
         "starts to drain"
     };
     Ok((name, maintenance::change(session, found, changes).await?, done))
@@ -170,7 +167,7 @@ fn changes(
 /// The entries of the drain plan in the server's order, without the default entries that the server adds.
 pub(super) fn custom_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
     let mut entries: Vec<_> = spec.drain_plan.iter().collect();
-    entries.retain(|one| one.pod_selector.is_some() || !DEFAULT_PLAN_PRIORITIES.contains(&one.pod_priority));
+    entries.retain(|one| !is_default_entry(one));
     entries.sort_by_key(|one| (one.pod_type.rank(), one.pod_priority, one.pod_selector.is_none()));
     entries
 }

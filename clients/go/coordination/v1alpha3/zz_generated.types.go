@@ -464,7 +464,7 @@ type MaintenanceTemplate struct {
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
 	// A human readable reason. Shown in events and messages.
 	Reason string `json:"reason,omitempty"`
-	// Whether pods without a controller block the drain (Block, the default) or are evicted (Evict), as in a NodeMaintenance.
+	// Whether pods without a controller block the drain (Block) or are evicted (Evict), as in a NodeMaintenance. Unset is like Block, but heeds the pod's annotation cluster-autoscaler.kubernetes.io/safe-to-evict.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
 	// The longest wait, in seconds, for the volumes of evicted pods to detach. Defaults to 300.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
@@ -506,9 +506,9 @@ type NodeMaintenanceSpec struct {
 	// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server adds default entries and sorts the plan. Immutable.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
-	// What happens to running pods that have an emptyDir volume: EvictDisposable (the default), Block or Evict. With EvictDisposable, a pod is evicted only if its emptyDir volumes are in memory, are mounted read-only, or have the name or path of a cache. A pod that is not evicted blocks its node's drain, as with unmanagedPods. A DaemonSet pod keeps running instead.
+	// What happens to running pods that have an emptyDir volume: EvictDisposable (the default), Block or Evict. With EvictDisposable, a pod is evicted only if it lists each writable emptyDir volume in its annotation cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes, or if its annotation safe-to-evict of that domain is "true". The volumes that Istio and Linkerd inject need no entry. Block heeds no annotation. A pod that is not evicted blocks its node's drain, as with unmanagedPods. A DaemonSet pod keeps running instead.
 	EmptyDirPods string `json:"emptyDirPods,omitempty"`
-	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early. Applies only to entries with the podType Default.
+	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early. Applies only to entries with the podType Default. Defaults to 30, unless the drain plan has entries of its own: then no entry starts early.
 	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
 	// Timeouts after which the drain skips interceptors, bypasses PodDisruptionBudgets, or stops waiting for terminating pods. Each applies to every pod on every selected node. Requires permission to delete pods in all namespaces.
 	Escalation *Escalation `json:"escalation,omitempty"`
@@ -526,9 +526,9 @@ type NodeMaintenanceSpec struct {
 	Stage string `json:"stage,omitempty"`
 	// Deletes the maintenance this many seconds after it is completed. If unset, the maintenance is kept.
 	TTLSecondsAfterComplete *int32 `json:"ttlSecondsAfterComplete,omitempty"`
-	// What happens to running pods that have no controller: Block (the default) or Evict. With Block, no eviction starts on a node while it has such a pod. The pod's owner lifts the block with an EvictionHook that has an action, or with an interceptor that the pod names or whose EvictionInterceptor has a podSelector.
+	// What happens to running pods that have no controller: Block or Evict. With Block, no eviction starts on a node while it has such a pod. Unset is like Block, but evicts a pod whose annotation cluster-autoscaler.kubernetes.io/safe-to-evict is "true". An EvictionHook or an EvictionInterceptor for the pod lifts the block if it has onFailure: Block, a podSelector that is not empty, and no when.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
-	// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True. If unset, the drain does not wait for volumes.
+	// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True. Defaults to 300. With 0, the drain does not wait for volumes.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
 }
 

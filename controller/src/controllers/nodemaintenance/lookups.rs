@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::hook_name;
-use drydock_drain::interceptors::lifts_protection;
+use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::plan::{after, protectors};
 use drydock_drain::wait_hooks;
 use drydock_machinery::names::AllowedNames;
@@ -43,7 +43,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Question {
-    /// Whether one of the pod's interceptors [lifts its protection](lifts_protection). Asked only if a maintenance's
+    /// Whether one of the pod's interceptors [lifts its protection](ProtectionLift). Asked only if a maintenance's
     /// `unmanagedPods` or `emptyDirPods` would forbid the eviction.
     LiftsProtection,
     /// Whether the pod has more interceptors than an EvictionRequest can list. Asked only if the pod's request was canceled, and
@@ -73,7 +73,20 @@ struct Answer {
     pod: Arc<Pod>,
     looked_up_at: Timestamp,
     /// `None` if no lookup has succeeded yet.
-    is_yes: Option<bool>,
+    reply: Option<Reply>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Reply {
+    Yes,
+    /// With the reason, if a blocker is to show it.
+    No(Option<String>),
+}
+
+impl From<bool> for Reply {
+    fn from(is_yes: bool) -> Self {
+        if is_yes { Self::Yes } else { Self::No(None) }
+    }
 }
 
 /// Runs the lookups, and caches their answers.
@@ -123,15 +136,19 @@ impl InterceptorLookups {
                 let request = state.requests.get(query.pod.uid());
                 request.is_some_and(|request| request.is_active_for_maintenance())
             };
-            let is_yes = answers.get(&query.key()).and_then(|answer| answer.is_yes);
-            if is_yes.unwrap_or_else(is_requested)
-                && let Some(pod) = state.pods.get_mut(query.index)
-            {
-                match query.question {
-                    Question::LiftsProtection => pod.is_protection_lifted = true,
-                    Question::TooManyInterceptors => pod.has_too_many_interceptors = true,
-                    Question::WaitHook => pod.busy = None,
+            let reply = answers.get(&query.key()).and_then(|answer| answer.reply.clone());
+            let reply = reply.unwrap_or_else(|| is_requested().into());
+            let Some(pod) = state.pods.get_mut(query.index) else {
+                continue;
+            };
+            match (query.question, reply) {
+                (Question::LiftsProtection, Reply::Yes) => pod.lift = ProtectionLift::Lifted,
+                (Question::LiftsProtection, Reply::No(Some(why))) => {
+                    pod.lift = ProtectionLift::Incomplete(why)
                 }
+                (Question::TooManyInterceptors, Reply::Yes) => pod.has_too_many_interceptors = true,
+                (Question::WaitHook, Reply::Yes) => pod.busy = None,
+                (_, Reply::No(_)) => {}
             }
         }
         next
@@ -182,30 +199,34 @@ impl InterceptorLookups {
     async fn ask(&self, query: Query, now: Timestamp) {
         let pod = &query.pod;
         let found = match query.question {
-            Question::LiftsProtection => self.is_protection_lifted(pod).await,
+            Question::LiftsProtection => self.lift(pod).await.map(|lift| match lift {
+                ProtectionLift::None => Reply::No(None),
+                ProtectionLift::Incomplete(why) => Reply::No(Some(why)),
+                ProtectionLift::Lifted => Reply::Yes,
+            }),
             Question::TooManyInterceptors => {
                 let order = self.order(pod).await;
-                order.map(|order| matches!(order, Err(OrderError::TooMany(_))))
+                order.map(|order| matches!(order, Err(OrderError::TooMany(_))).into())
             }
-            Question::WaitHook => self.has_wait_hook(pod).await,
+            Question::WaitHook => self.has_wait_hook(pod).await.map(Reply::from),
         };
         let mut answers = lock(&self.answers);
         // If the lookup failed, keep the last answer, because changing it during an outage could start or cancel an eviction.
-        let is_yes = found.or_else(|| answers.get(&query.key())?.is_yes);
+        let reply = found.or_else(|| answers.get(&query.key())?.reply.clone());
         let answer = Answer {
             pod: Arc::clone(pod),
             looked_up_at: now,
-            is_yes,
+            reply,
         };
         answers.insert(query.key(), answer);
     }
 
     /// `None` if the pod's interceptors are unknown.
-    async fn is_protection_lifted(&self, pod: &Pod) -> Option<bool> {
+    async fn lift(&self, pod: &Pod) -> Option<ProtectionLift> {
         let names = match self.order(pod).await? {
             Ok(order) => order.names,
             // The pod's request would be canceled, or would skip the interceptors.
-            Err(OrderError::TooMany(_)) => return Some(false),
+            Err(OrderError::TooMany(_)) => return Some(ProtectionLift::None),
             Err(OrderError::Unknown(_) | OrderError::Unreadable(_) | OrderError::UnlistedOwner) => {
                 return None;
             }
@@ -214,12 +235,14 @@ impl InterceptorLookups {
         if !stores.hooks.is_synced() && names.iter().any(|name| hook_name(name).is_some()) {
             return None;
         }
-        let rules = stores.interceptors.all();
-        Some(names.iter().any(|name| {
-            let hook = hook_name(name).and_then(|hook| stores.hooks.get(pod.namespace(), hook));
-            let rules = rules.iter().map(|rule| &**rule);
-            lifts_protection(name, is_named(pod, name), rules, hook.as_deref().into_iter())
-        }))
+        // A request keeps the interceptors that it began with, so a newer one saves nothing. The answer no makes the drain withdraw
+        // from that request, and the next request has the interceptor.
+        let request = stores.open_request_of(pod);
+        let fixed = request.as_ref().and_then(|request| request.status.as_ref());
+        let fixed = fixed.map_or(&[][..], |status| &status.target_interceptors);
+        let names = names.iter().map(String::as_str);
+        let acting = names.filter(|name| fixed.is_empty() || fixed.iter().any(|one| one.name == *name));
+        Some(stores.protection_lift(pod, acting, |name| is_named(pod, name)))
     }
 
     /// The order of the pod's interceptors; `None` if a read has failed.

@@ -16,7 +16,8 @@ use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceS
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::agent::Agent;
 use drydock_drain::busy::DoNotEvict;
-use drydock_drain::local_data::VolumeContent;
+use drydock_drain::empty_dirs::EmptyDirs;
+use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::maintenance_nodes::bound_uid;
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pods::{CordonBypass, PodProfile};
@@ -315,13 +316,15 @@ pub struct PodProperties {
     pub deployment: Option<String>,
     /// Its `deletionTimestamp`.
     pub deleted: Option<Timestamp>,
-    /// The most valuable content of its emptyDir volumes; `None` if it has none.
-    pub empty_dir: Option<VolumeContent>,
+    /// Whether its owner has declared that nothing is lost with it.
+    pub is_safe_to_evict: bool,
+    /// Its emptyDir volumes.
+    pub empty_dirs: EmptyDirs,
     /// Whether it uses a PVC, including that of an ephemeral volume.
     pub has_pvcs: bool,
     /// Whether it has a hook or an interceptor that lifts its protection. Looked up only if a maintenance's
     /// `unmanagedPods` or `emptyDirPods` would otherwise forbid the pod's eviction.
-    pub is_protection_lifted: bool,
+    pub lift: ProtectionLift,
     /// Whether it has more interceptors than a request can list. Looked up only if the pod's request was canceled, and is itself
     /// a replacement of an earlier request.
     pub has_too_many_interceptors: bool,
@@ -359,8 +362,10 @@ impl PodProperties {
             is_tolerant_daemon_set_pod: self.is_tolerant_daemon_set_pod,
             has_opted_in: self.has_opted_in,
             has_controller: self.controller.is_some(),
-            empty_dir: self.empty_dir,
-            is_protection_lifted: self.is_protection_lifted,
+            is_safe_to_evict: self.is_safe_to_evict,
+            has_empty_dir: self.empty_dirs.has_any,
+            has_undeclared_empty_dir: !self.empty_dirs.undeclared.is_empty(),
+            is_protection_lifted: self.lift == ProtectionLift::Lifted,
             is_of_job: self.controller.as_ref().is_some_and(|one| one.kind == "Job"),
             busy: self.busy,
         }

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, Stage};
+use drydock_drain::empty_dirs::is_safe_to_evict;
+use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::maintenance_nodes::{MaintenanceNodes, start_time};
 use drydock_drain::plan::{DrainRules, is_shutdown};
 use drydock_drain::{pods, surge};
@@ -551,9 +553,10 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
         deployment: pods::workload(&pod.metadata)
             .and_then(|(kind, name)| (kind == "Deployment").then(|| name.to_owned())),
         deleted: pod.metadata.deletion_timestamp.as_ref().map(|time| time.0),
-        empty_dir: pod.spec.empty_dir,
+        is_safe_to_evict: is_safe_to_evict(&pod.metadata),
+        empty_dirs: pod.spec.empty_dirs.clone(),
         has_pvcs: pod.claims().next().is_some(),
-        is_protection_lifted: false,
+        lift: ProtectionLift::None,
         has_too_many_interceptors: false,
         group: group_of(pod),
         busy: pod.busy(),

@@ -51,6 +51,7 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("nothing", nothing, nothing, "...."),
     ("caches that catch up", |it| it.is_catching_up = true, |it| it.is_out_of_time = true, "xxxx"),
     ("a maintenance that has ended", |it| it.is_maintenance_over = true, |it| it.is_out_of_time = true, "xx.x"),
+    ("a pod that is protected by now", |it| it.is_protected = true, |it| it.is_out_of_time = true, "xx.x"),
     ("a Job that has not started", job, nothing, "xxx."),
     ("the same, on a doomed pod", job, |it| it.is_killed_anyway = true, "xx.."),
     ("the same, past the deadline", job, |it| it.is_out_of_time = true, "xxx."),

@@ -1,12 +1,8 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
+use drydock_client::nodemaintenance::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
 use drydock_client::noderollout::{NodeRolloutSpec, NodeRolloutStatus, Timeouts};
 use serde_json::{Value, json};
-
-/// The default of `spec.template.entryTimeoutSeconds`.
-pub const ENTRY_TIMEOUT_SECONDS: i32 = 30;
-/// The default of `spec.template.volumeDetachTimeoutSeconds`.
-pub const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
 
 /// The default of `spec.action`.
 #[must_use]

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
+use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ fn with_empty_dir(object: Value, path: &str) -> Value {
     }))
 }
 
-/// A node with the pod `bare` without a controller, `db-0` with emptyDir data, `web-0` with a cache, and a DaemonSet's pod with
+/// A node with the pod `bare` without a controller, `db-0` with emptyDir data, `web-0` with a declared cache, and a DaemonSet's pod with
 /// data. Returns the scope, and the paths of the four pods in that order.
 async fn node_with_data(cluster: &Cluster, scope: &str) -> Result<(Scope, [String; 4])> {
     let scope = cluster.scope(scope).await?;
@@ -29,8 +30,11 @@ async fn node_with_data(cluster: &Cluster, scope: &str) -> Result<(Scope, [Strin
         ("StatefulSet", "web", "/tmp"),
         ("DaemonSet", "logs", "/buffer"),
     ] {
+        let declared = if name == "web" { "v" } else { "" };
         scope
-            .create(with_empty_dir(workload(kind, name, 1), path))
+            .create(
+                with_empty_dir(workload(kind, name, 1), path).pod_annotation(DISPOSABLE_VOLUMES, declared),
+            )
             .await?;
     }
     let pods = scope.ready_pods(4).await?;
@@ -75,7 +79,7 @@ async fn the_plugin_refuses_before_it_creates_anything_and_exits_only_once_the_n
         let (_, error) = plugin.ends(&format!("{command} {name}"), 8).await?;
         for expected in [
             format!("pods: {name}/bare\n  Pass --unmanaged-pods"),
-            format!("data: {name}/db-0\n  Pass --emptydir-pods"),
+            format!("lost:\n    {name}/statefulset/db: v (looks like data)\n  List"),
         ] {
             ensure!(error.contains(&expected), "{error}");
         }
@@ -125,7 +129,10 @@ async fn a_manifest_blocks_until_the_owners_have_prepared_their_pods() -> Result
         .create(hook("db", json!({"group": {"maxUnavailable": 1}})))
         .await?;
     scope
-        .create(hook("bare", json!({"wait": {"until": "true"}})))
+        .create(hook(
+            "bare",
+            json!({"wait": {"until": "true"}, "onFailure": "Block"}),
+        ))
         .await?;
     let created = scope.create(minimal("NodeMaintenance", &scope)).await?;
     for field in ["unmanagedPods", "emptyDirPods", "busyPodTimeoutSeconds"] {
@@ -135,7 +142,7 @@ async fn a_manifest_blocks_until_the_owners_have_prepared_their_pods() -> Result
     holds(&scope, &maintenance, &["db-0"], &pods).await?;
 
     scope
-        .create(hook("db", json!({"wait": {"until": "true"}})).named("save"))
+        .create(hook("db", json!({"wait": {"until": "true"}, "onFailure": "Block"})).named("save"))
         .await?;
     scope.becomes(&maintenance, "Drained").await?;
     let left = scope.ready_pods(1).await?;
@@ -190,7 +197,7 @@ async fn a_rollout_blocks_until_its_template_changes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_shutdown_overrules_a_block_and_v1alpha1_has_none() -> Result<()> {
+async fn a_shutdown_overrules_a_block_and_v1alpha1_stores_no_option() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let (scope, pods) = node_with_data(&cluster, "protected-shutdown").await?;
     let drain = minimal("NodeMaintenance", &scope);
@@ -227,6 +234,6 @@ async fn a_shutdown_overrules_a_block_and_v1alpha1_has_none() -> Result<()> {
         stored["emptyDirPods"],
         stored["busyPodTimeoutSeconds"]
     ]);
-    ensure!(options == json!(["Evict", "Evict", 0]), "{stored}");
+    ensure!(options == json!([null, null, null]), "{stored}");
     scope.remove().await
 }

@@ -594,6 +594,8 @@ fn the_entry_deadlock_is_recognised_from_both_sides() {
         scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Webhook"}]))];
         scene.says("To do", "deadlock");
         scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Budget"}]))];
+        scene.says("To do", "deadlock");
+        scene.maintenances[0].spec.drain_plan = typed(json!([{"podType": "Default", "podPriority": 5}]));
         scene.says("evicts shop/vault-0 only after", "Nothing");
         scene.maintenances[0].spec.entry_timeout_seconds = Some(30);
         scene.says("To do", "deadlock");

@@ -13,7 +13,6 @@ use drydock_client::nodemaintenance::{
     RELEASED_ANNOTATION, RESTORED, RESTORED_ANNOTATION,
 };
 use drydock_client::reason::Reason;
-use drydock_drain::plan::Protection;
 use jiff::Timestamp;
 
 use super::cluster::{Maintenance, Pod};
@@ -131,7 +130,7 @@ fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> O
         // Use the current time if the drain's start is missing, as it is in the first plan of a drain.
         let start = node.drain_start.unwrap_or(timer.now);
         let since = pod.created.map_or(start, |created| created.max(start));
-        Some(of_protected(*protected, since))
+        Some(of_protected(pod, *protected, since))
     } else if progress.is_targeted(pod) {
         let cause = of_targeted(progress.cluster.state, pod, timer);
         cause.filter(|_| ignored(node, pod, timer) != Some(IgnoredPodReason::Terminating))
@@ -146,17 +145,17 @@ fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> O
     }
 }
 
-fn of_protected(protected: ProtectionReason<'_>, since: Timestamp) -> BlockerCause<'_> {
+fn of_protected<'a>(pod: Pod<'_>, protected: ProtectionReason<'a>, since: Timestamp) -> BlockerCause<'a> {
     match protected {
         ProtectionReason::ByOption(protection, maintenance) => {
-            let loss = match protection {
-                Protection::Unmanaged => "No controller would recreate the pod",
-                Protection::EmptyDir => "The pod's emptyDir data would be lost",
-            };
-            let field = protection.field();
-            let message =
-                format!("{loss}. To evict it, set spec.{field} of maintenance {maintenance} to Evict.");
-            (since, protection.reason().as_str(), message.into())
+            let rules = &maintenance.rules;
+            let loss = protection.describe(&rules.spec, &pod.empty_dirs.undeclared, &pod.lift);
+            let advice = protection.advise(rules.options_owner(&maintenance.name));
+            (
+                since,
+                protection.reason().as_str(),
+                format!("{loss} {advice}").into(),
+            )
         }
         ProtectionReason::Finishing(wait) => (since, wait.reason().as_str(), wait.describe().into()),
         ProtectionReason::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),

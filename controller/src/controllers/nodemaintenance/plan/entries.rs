@@ -82,7 +82,7 @@ impl NodeProgress<'_> {
         self.reached == Some(entry)
             && self.node.unconfirmed.is_none()
             && entries.any(|later| later.position > *entry && later.wire.pod_type == PodType::Default)
-            && timer.is_due(after(since, rules.spec.entry_timeout_seconds))
+            && timer.is_due(after(since, rules.entry_timeout_seconds()))
     }
 
     /// The reached entries, merged for the node's annotation and the maintenance's status. The result has at most one entry for

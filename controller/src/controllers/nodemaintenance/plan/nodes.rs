@@ -115,7 +115,7 @@ fn record(
 }
 
 /// When the node's drain became stalled. `entryTimeoutSeconds` counts from that time. `None` if the drain is not stalled, or none
-/// of the node's maintenances sets that timeout.
+/// of the node's maintenances has that timeout.
 ///
 /// A drain is stalled while its current step waits only for stalled pods. Those are pods that a PDB blocks, recreated pods whose
 /// eviction waits for a backoff, and pods of an EvictionHook's Job that the drain lets finish.
@@ -123,7 +123,7 @@ fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
     let has_timeout = one
         .node
         .rules()
-        .any(|rules| rules.spec.entry_timeout_seconds.is_some());
+        .any(|rules| rules.entry_timeout_seconds().is_some());
     (one.is_stalled() && has_timeout).then(|| one.node.stalled_since().unwrap_or(now))
 }
 

@@ -15,13 +15,14 @@ use super::ids::{ByNode, ByPod, NodeId, PodId};
 use super::remaining::Remaining;
 use super::timer::Timer;
 use super::waits;
+use crate::controllers::nodemaintenance::model::Maintenance;
 use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 
 /// Why a pod blocks the drain instead of being evicted.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ProtectionReason<'a> {
-    /// An option of a maintenance, such as `emptyDirPods`, forbids the eviction. The string is the maintenance's name.
-    ByOption(Protection, &'a str),
+    /// An option of a maintenance, such as `emptyDirPods`, forbids the eviction.
+    ByOption(Protection, &'a Maintenance),
     /// The drain waits for the pod to finish.
     Finishing(CompletionWait),
     /// It is unknown whether the pod's `PodGroup` can only be disrupted as a whole. The string says why.
@@ -81,7 +82,7 @@ impl<'a> Targets<'a> {
 /// Why the pod must not be evicted now.
 fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<ProtectionReason<'a>> {
     node.protector(pod)
-        .map(|(maintenance, protection)| ProtectionReason::ByOption(protection, &maintenance.name))
+        .map(|(maintenance, protection)| ProtectionReason::ByOption(protection, maintenance))
         .or_else(|| waits::of(node, pod, timer).map(ProtectionReason::Finishing))
 }
 

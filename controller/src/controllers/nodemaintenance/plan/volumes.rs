@@ -1,7 +1,7 @@
 //! A drain's wait for the node's volumes to detach after its ordinary (`Default`) pods have left. The drain does not go on to the
 //! DaemonSet pods meanwhile, because the CSI pod that unstages a volume must still be running.
 
-use drydock_drain::plan::after;
+use drydock_drain::plan::{after, volume_detach_timeout_seconds};
 use jiff::Timestamp;
 
 use super::cluster::Node;
@@ -17,12 +17,9 @@ pub(super) struct DetachWait<'a> {
     pub(super) attached: Result<&'a [String], &'a str>,
 }
 
-/// The longest `volumeDetachTimeoutSeconds` among the maintenances that drain the node; `None` if none of them waits.
+/// How long the maintenances that drain the node wait for its volumes; `None` if they do not.
 pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
-    let timeouts = node
-        .rules()
-        .filter_map(|rules| rules.spec.volume_detach_timeout_seconds);
-    timeouts.max().filter(|seconds| *seconds > 0)
+    volume_detach_timeout_seconds(node.rules())
 }
 
 /// The wait for attached volumes that no pod uses; `None` if there is nothing to wait for. Call it only once the node's `Default`

@@ -1,6 +1,7 @@
 //! A drain loses no data: it waits for volumes to detach, and keeps the pods that it was told to protect.
 
 use drydock_drain::busy::SAFE_TO_EVICT;
+use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
 
 use super::*;
 
@@ -23,7 +24,7 @@ async fn with_volume() -> World {
         "csi-1",
         &json!({"spec": spec, "status": {"attached": true}}),
     );
-    world.drain("m", &json!({"volumeDetachTimeoutSeconds": 300}));
+    world.drain("m", &json!({}));
     world.settle().await;
     world
 }
@@ -114,9 +115,36 @@ async fn block_keeps_a_pod_without_a_controller_and_local_data_that_no_intercept
         (json!({"metadata": {"ownerReferences": null}}), false),
         (with_data(json!([])), false),
         (with_data(json!([{"name": "deployment.apps.k8s.io"}])), false),
-        (with_data(json!([{"name": "backup.example.com"}])), true),
+        (with_data(json!([{"name": "backup.example.com"}])), false),
     ] {
         assert_eq!(is_requested(&options, &change, None).await, expected, "{change}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_annotation_that_is_added_during_the_drain_frees_its_pod_at_once() {
+    let mounts = json!([{"name": "tmp", "mountPath": "/tmp"}]);
+    let owner =
+        json!({"apiVersion": "batch/v1", "kind": "Job", "name": "web", "uid": "j", "controller": true});
+    let volume = json!({
+        "metadata": {"ownerReferences": [owner]},
+        "spec": {"volumes": [{"name": "tmp", "emptyDir": {}}], "containers": [{"volumeMounts": mounts}]},
+    });
+    let bare = json!({});
+    for (pod, annotations) in [
+        (&volume, json!({DISPOSABLE_VOLUMES: "tmp"})),
+        (&volume, json!({SAFE_TO_EVICT: "true"})),
+        (&bare, json!({SAFE_TO_EVICT: "true"})),
+    ] {
+        let mut world = World::with_nodes(&["one"]);
+        world.add_pod("web", "one");
+        world.write(PODS, "web", pod);
+        world.drain("m", &json!({"unmanagedPods": null, "emptyDirPods": null}));
+        world.settle().await;
+        assert!(world.requested().is_empty(), "{pod}");
+        world.write(PODS, "web", &json!({"metadata": {"annotations": annotations}}));
+        world.settle().await;
+        assert_eq!(world.requested(), ["web"], "{annotations}");
     }
 }
 

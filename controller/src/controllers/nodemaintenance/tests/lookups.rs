@@ -10,7 +10,10 @@ const CONDITION: &str = "pod.metadata.name == 'ci'";
 fn list<K: Object>(informer: &mut Informer<K>, specs: &[Value]) {
     informer.deliver(Event::Init);
     for spec in specs {
-        let metadata = json!({"name": "own", "namespace": "shop", "uid": "own"});
+        let metadata = match spec["interceptorName"].as_str() {
+            Some(name) => json!({"name": name, "uid": "own"}),
+            None => json!({"name": "own", "namespace": "shop", "uid": "own"}),
+        };
         informer.deliver(Event::InitApply(typed(
             json!({"metadata": metadata, "spec": spec}),
         )));
@@ -25,7 +28,7 @@ fn list_wait_hook(world: &mut World) {
 
 fn list_rule(world: &mut World) {
     let conditions = json!([{"name": "ci", "expression": CONDITION}]);
-    let rule = json!({"interceptorName": "own.example.com", "podSelector": {"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}, "matchConditions": conditions});
+    let rule = json!({"interceptorName": "own.example.com", "podSelector": {"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}, "matchConditions": conditions, "onFailure": "Block"});
     list(&mut world.registry.informers.interceptors, &[rule]);
 }
 
@@ -96,20 +99,67 @@ async fn a_request_stays_until_the_hooks_are_listed_and_its_wait_hook_is_known_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_hook_with_an_action_or_an_interceptor_for_that_pod_lifts_its_protection() {
-    let some = json!({"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]});
-    let rule =
-        |selector: &Value| vec![json!({"interceptorName": "own.example.com", "podSelector": selector})];
-    let hook = |field: &str| vec![json!({"podSelector": {}, field: {}})];
-    for (rules, hooks, named, is_lifted) in [
-        (vec![], hook("group"), "", false),
-        (vec![], hook("wait"), "", true),
-        (rule(&Value::Null), vec![], "", false),
-        (rule(&json!({})), vec![], "", false),
-        (rule(&some), vec![], "", true),
-        (rule(&Value::Null), vec![], "own.example.com", true),
-        (vec![], vec![], "own.example.com", true),
-        (vec![], vec![], "deployment.apps.k8s.io", false),
+async fn only_a_blocking_hook_or_interceptor_for_that_pod_lifts_its_protection() {
+    let (some, all) = (
+        json!({"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}),
+        json!({}),
+    );
+    let own = "own.example.com";
+    let rule = |selector: &Value, policy: Option<&str>| {
+        vec![json!({"interceptorName": own, "podSelector": selector, "onFailure": policy})]
+    };
+    let hook = |selector: &Value, mut spec: Value| {
+        spec["podSelector"] = selector.clone();
+        vec![spec]
+    };
+    let (block, http) = (Some("Block"), json!({"port": "admin"}));
+    // The last column has what the blocker names as missing; `None` if the pod's eviction is requested.
+    for (rules, hooks, named, missing) in [
+        (
+            vec![],
+            hook(&some, json!({"group": {}})),
+            "",
+            Some("no wait, http or job"),
+        ),
+        (
+            vec![],
+            hook(&some, json!({"wait": {}})),
+            "",
+            Some("onFailure: Block"),
+        ),
+        (
+            vec![],
+            hook(&some, json!({"wait": {}, "onFailure": block})),
+            "",
+            None,
+        ),
+        (vec![], hook(&some, json!({"http": http})), "", None),
+        (
+            vec![],
+            hook(&some, json!({"http": http, "onFailure": "Continue"})),
+            "",
+            Some("onFailure: Block"),
+        ),
+        (
+            vec![],
+            hook(&all, json!({"http": http})),
+            "",
+            Some("empty podSelector"),
+        ),
+        (
+            vec![],
+            hook(&some, json!({"http": http, "when": "true"})),
+            "",
+            Some("has a when"),
+        ),
+        (rule(&Value::Null, block), vec![], "", Some("No controller")),
+        (rule(&all, block), vec![], "", Some("empty podSelector")),
+        (rule(&some, None), vec![], "", Some("onFailure: Block")),
+        (rule(&some, block), hook(&all, json!({"wait": {}})), "", None),
+        (rule(&Value::Null, block), vec![], own, None),
+        (rule(&Value::Null, None), vec![], own, Some("onFailure: Block")),
+        (vec![], vec![], own, Some("no EvictionInterceptor")),
+        (vec![], vec![], "deployment.apps.k8s.io", Some("No controller")),
     ] {
         let mut world = busy_node(&json!({"unmanagedPods": null, "busyPodTimeoutSeconds": 0}));
         let annotations = json!({drydock_machinery::interceptors::LIST_ANNOTATION: named});
@@ -117,10 +167,33 @@ async fn only_a_hook_with_an_action_or_an_interceptor_for_that_pod_lifts_its_pro
         list(&mut world.registry.informers.interceptors, &rules);
         list(&mut world.registry.informers.hooks, &hooks);
         world.settle().await;
-        assert_eq!(
-            !world.requested().is_empty(),
-            is_lifted,
-            "{rules:?} {hooks:?} {named}"
+        let case = format!("{rules:?} {hooks:?} {named}");
+        assert_eq!(world.requested().is_empty(), missing.is_some(), "{case}");
+        let blockers = world.get(MAINTENANCES, "m")["status"]["blockers"].to_string();
+        assert!(
+            blockers.contains(missing.unwrap_or_default()),
+            "{case}: {blockers}"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_is_newer_than_the_request_lifts_no_protection() {
+    for (interceptor, is_withdrawn) in [
+        (drydock_client::evictionhook::interceptor_name("own"), false),
+        ("other.example.com".to_owned(), true),
+    ] {
+        let mut world = busy_node(&json!({"unmanagedPods": null, "busyPodTimeoutSeconds": 0}));
+        let selector = json!({"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]});
+        let hook = json!({"podSelector": selector, "wait": {}, "onFailure": "Block"});
+        list(&mut world.registry.informers.interceptors, &[]);
+        list(&mut world.registry.informers.hooks, &[hook]);
+        world.settle().await;
+        assert_eq!(world.requested(), ["ci"]);
+        let status = json!({"status": {"targetInterceptors": [{"name": interceptor}]}});
+        let request = world.get(PODS, "ci")["metadata"]["uid"].take();
+        world.write(REQUESTS, request.as_str().unwrap(), &status);
+        world.run_for(15).await;
+        assert_eq!(has_withdrawn(&world), is_withdrawn, "{interceptor}");
     }
 }

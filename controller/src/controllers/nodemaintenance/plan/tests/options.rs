@@ -1,4 +1,5 @@
-use drydock_drain::local_data::VolumeContent;
+use drydock_drain::empty_dirs::EmptyDirs;
+use drydock_drain::interceptors::ProtectionLift;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
@@ -170,18 +171,33 @@ fn ignored_daemon_sets_stay_without_a_taint_unless_another_drain_takes_them() {
     assert_eq!(cluster.settled(), "drained");
 }
 
+/// The emptyDir volumes of a pod that has declared all but these disposable.
+fn empty_dirs(undeclared: &[&str]) -> EmptyDirs {
+    EmptyDirs {
+        has_any: true,
+        undeclared: undeclared.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// Makes the maintenance at this position a shutdown's.
+fn shut_down(cluster: &mut Cluster, maintenance: usize) {
+    let shutdown =
+        json!({"metadata": {"annotations": {drydock_client::nodeagent::SHUTDOWN_ANNOTATION: "boot"}}});
+    cluster.state.maintenances[maintenance].rules = DrainRules::of_maintenance(&typed(shutdown)).into();
+}
+
 #[test]
 fn by_default_no_eviction_starts_on_a_node_with_a_pod_or_data_that_would_be_lost() {
     let mut cluster = Cluster::with_options(json!({}));
     cluster.app("bare", &PodType::Default).controller = None;
     let db = cluster.app("db", &PodType::Default);
-    (db.empty_dir, db.priority) = (Some(VolumeContent::Unknown), CRITICAL);
-    cluster.app("cache", &PodType::Default).empty_dir = Some(VolumeContent::Disposable);
-    cluster.app("logs", &PodType::DaemonSet).empty_dir = Some(VolumeContent::Data);
+    (db.empty_dirs, db.priority) = (empty_dirs(&["data"]), CRITICAL);
+    cluster.app("cache", &PodType::Default).empty_dirs = empty_dirs(&[]);
+    cluster.app("logs", &PodType::DaemonSet).empty_dirs = empty_dirs(&["buffer"]);
     assert_eq!(cluster.settled(), "UnmanagedPod:bare EmptyDirPod:db");
     cluster.remove("bare");
     assert_eq!(cluster.settled(), "EmptyDirPod:db");
-    cluster.state.pods[0].is_protection_lifted = true;
+    cluster.state.pods[0].lift = ProtectionLift::Lifted;
     assert_eq!(cluster.settled(), "cache");
     cluster.app("debug", &PodType::Default).controller = None;
     assert_eq!(
@@ -207,9 +223,7 @@ fn a_shutdown_evicts_what_another_drain_of_its_node_protects() {
     cluster.app("web", &PodType::Default);
     assert_eq!(cluster.settled(), "UnmanagedPod:bare");
     cluster.join(json!({}));
-    let shutdown =
-        json!({"metadata": {"annotations": {drydock_client::nodeagent::SHUTDOWN_ANNOTATION: "boot"}}});
-    cluster.state.maintenances[1].rules = DrainRules::of_maintenance(&typed(shutdown)).into();
+    shut_down(&mut cluster, 1);
     assert_eq!(cluster.settled(), "bare web");
 }
 
@@ -236,14 +250,14 @@ fn block_wins_on_a_shared_node_and_can_change_both_ways() {
     let mut cluster = Cluster::with_options(evict.clone());
     cluster.join(block.clone());
     cluster.app("bare", &PodType::Default).controller = None;
-    cluster.app("render", &PodType::Default).empty_dir = Some(VolumeContent::Disposable);
+    cluster.app("render", &PodType::Default).empty_dirs = empty_dirs(&[]);
     cluster.app("csi", &PodType::DaemonSet);
     let blocked = "UnmanagedPod:bare EmptyDirPod:render";
     assert_eq!(cluster.settled(), blocked);
     assert!(
         cluster.status(0).blockers[0]
             .message
-            .contains("unmanagedPods of maintenance m1")
+            .contains(r#" m1 --type=merge -p '{"spec":{"unmanagedPods":"Evict"}}'"#)
     );
     cluster.set_options(1, evict);
     assert_eq!(cluster.settled(), "bare render");
@@ -253,8 +267,7 @@ fn block_wins_on_a_shared_node_and_can_change_both_ways() {
 
 #[test]
 fn an_entry_that_only_pdbs_hold_times_out_but_never_into_the_daemon_set_step() {
-    let timeout = json!({"entryTimeoutSeconds": 30});
-    let mut cluster = Cluster::with_options(timeout);
+    let mut cluster = Cluster::with_options(json!({}));
     cluster.app("engine", &PodType::Default);
     cluster.app("slow", &PodType::Default);
     cluster.app("vault", &PodType::Default).priority = CRITICAL;
@@ -342,7 +355,7 @@ fn an_empty_node_is_not_drained_before_its_cordon_is_observed() {
 fn volumes_detach_before_the_daemon_set_step_or_time_out() {
     for detaches in [true, false] {
         let mut cluster = Cluster::with_options(json!({"volumeDetachTimeoutSeconds": 10}));
-        cluster.join(json!({"volumeDetachTimeoutSeconds": 300}));
+        cluster.join(json!({}));
         cluster.app("db", &PodType::Default);
         cluster.app("csi", &PodType::DaemonSet);
         cluster.state.nodes[0].unused_volumes = vec!["pv-1".to_owned()];
@@ -366,11 +379,23 @@ fn volumes_detach_before_the_daemon_set_step_or_time_out() {
 }
 
 #[test]
+fn a_shutdown_waits_for_no_volume_even_beside_another_drain() {
+    let mut cluster = Cluster::with_options(json!({"volumeDetachTimeoutSeconds": 600}));
+    cluster.app("csi", &PodType::DaemonSet);
+    cluster.state.nodes[0].unused_volumes = vec!["pv-1".to_owned()];
+    assert_eq!(cluster.settled(), "VolumeAttached:");
+    cluster.join(json!({}));
+    shut_down(&mut cluster, 1);
+    assert_eq!(cluster.settled(), "csi tainted");
+}
+
+#[test]
 fn unreadable_attachments_hold_only_a_node_that_had_volumes() {
     for (seconds, has_claims, expected) in [
         (Some(9), true, "VolumeAttached:"),
         (Some(9), false, "tainted drained"),
-        (None, true, "tainted drained"),
+        (None, true, "VolumeAttached:"),
+        (Some(0), true, "tainted drained"),
     ] {
         let mut cluster = Cluster::with_options(json!({"volumeDetachTimeoutSeconds": seconds}));
         cluster.state.volumes_unknown = Some("forbidden".to_owned());
@@ -582,7 +607,7 @@ proptest! {
         for (number, [is_web, is_agent, has_data, is_critical]) in pods.into_iter().enumerate() {
             let pod = cluster.app(&number.to_string(), &if is_agent { PodType::DaemonSet } else { PodType::Default });
             pod.labels.insert("app".to_owned(), if is_web { "web" } else { "db" }.to_owned());
-            (pod.empty_dir, pod.priority) = (has_data.then_some(VolumeContent::Data), if is_critical { CRITICAL } else { 0 });
+            (pod.empty_dirs, pod.priority) = (if has_data { empty_dirs(&["data"]) } else { EmptyDirs::default() }, if is_critical { CRITICAL } else { 0 });
         }
         for (number, ([selects, ignores, blocks, times_out], rounds)) in drains.iter().copied().enumerate() {
             let mut options = if selects { only(&["web"]) } else { json!({}) };
@@ -593,7 +618,7 @@ proptest! {
             // Whether a drain that selects the pod forbids its eviction; `None` if no drain selects the pod.
             let verdict = |pod: &PodFacts| drains[..=number].iter()
                 .filter(|([selects, ignores, ..], _)| (!selects || pod.labels["app"] == "web") && (!ignores || pod.pod_type == 0))
-                .map(|([_, _, blocks, _], _)| *blocks && pod.empty_dir.is_some())
+                .map(|([_, _, blocks, _], _)| *blocks && pod.empty_dirs.has_any)
                 // A DaemonSet pod with data stays without blocking, unless another drain wants it gone.
                 .fold(None, |all: Option<(bool, bool)>, blocks| Some(all.map_or((blocks, blocks), |(any, each)| (any || blocks, each && blocks))))
                 .and_then(|(any, each)| (pod.pod_type == 0 || !each).then_some(any));

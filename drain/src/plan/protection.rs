@@ -1,0 +1,133 @@
+//! The options that keep a drain from destroying a pod or its data, and the sentences that say how to get past them.
+
+use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodPolicy};
+use drydock_client::reason::Reason;
+use drydock_machinery::excerpt::cut;
+
+use crate::empty_dirs::DISPOSABLE_VOLUMES;
+use crate::interceptors::ProtectionLift;
+use crate::pods::PodProfile;
+
+/// How much of a message the names of volumes may take, so that the advice still fits into a blocker.
+const MAX_VOLUME_NAMES_BYTES: usize = 200;
+
+/// What a pod's eviction would destroy. A drain does not evict such a pod, unless the maintenance's spec allows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    /// No controller would recreate the pod.
+    Unmanaged,
+    /// The pod's emptyDir data would be lost.
+    EmptyDir,
+}
+
+/// The object in which an administrator changes a drain's options.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OptionsOwner<'a> {
+    /// The NodeMaintenance of this name.
+    Maintenance(&'a str),
+    /// The template of this NodeRollout. Its maintenances come and go.
+    Rollout(&'a str),
+}
+
+impl Protection {
+    /// The reason in the blocker for such a pod.
+    #[must_use]
+    pub const fn reason(self) -> Reason {
+        match self {
+            Self::Unmanaged => Reason::UnmanagedPod,
+            Self::EmptyDir => Reason::EmptyDirPod,
+        }
+    }
+
+    /// The field of the maintenance's spec that forbids or allows the eviction.
+    #[must_use]
+    pub const fn field(self) -> &'static str {
+        match self {
+            Self::Unmanaged => "unmanagedPods",
+            Self::EmptyDir => "emptyDirPods",
+        }
+    }
+
+    /// The flag of the kubectl plugin that sets that field.
+    #[must_use]
+    pub const fn flag(self) -> &'static str {
+        match self {
+            Self::Unmanaged => "--unmanaged-pods",
+            Self::EmptyDir => "--emptydir-pods",
+        }
+    }
+
+    /// The value of that field, if it is set.
+    #[must_use]
+    pub const fn policy(self, spec: &NodeMaintenanceSpec) -> Option<&PodPolicy> {
+        match self {
+            Self::Unmanaged => spec.unmanaged_pods.as_ref(),
+            Self::EmptyDir => spec.empty_dir_pods.as_ref(),
+        }
+    }
+
+    /// Whether an annotation of the pod can end this protection. An explicit `Block` heeds none.
+    #[must_use]
+    pub const fn heeds_annotations(self, spec: &NodeMaintenanceSpec) -> bool {
+        matches!(
+            (self, self.policy(spec)),
+            (_, None) | (Self::EmptyDir, Some(PodPolicy::EvictDisposable))
+        )
+    }
+
+    /// Whether that field forbids the eviction of a pod like this one, before any exception.
+    #[must_use]
+    pub fn covers(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>) -> bool {
+        let (applies, is_declared) = match self {
+            Self::Unmanaged => (!pod.has_controller, pod.is_safe_to_evict),
+            Self::EmptyDir => (pod.has_empty_dir, !pod.has_undeclared_empty_dir),
+        };
+        let is_allowed =
+            self.policy(spec) == Some(&PodPolicy::Evict) || (is_declared && self.heeds_annotations(spec));
+        applies && !is_allowed
+    }
+
+    /// What a protected pod would lose, and what its owner can do. `volumes` are the pod's undeclared emptyDir volumes.
+    #[must_use]
+    pub fn describe(self, spec: &NodeMaintenanceSpec, volumes: &[String], lift: &ProtectionLift) -> String {
+        let names = volumes.join(", ");
+        let names = cut(&names, MAX_VOLUME_NAMES_BYTES);
+        let loss = match self {
+            Self::Unmanaged => "No controller would recreate the pod.".to_owned(),
+            Self::EmptyDir if self.heeds_annotations(spec) => format!(
+                "The pod's emptyDir volumes would be lost: {names}. If they are disposable, list them in the pod's annotation \
+                 {DISPOSABLE_VOLUMES}."
+            ),
+            Self::EmptyDir => {
+                let names = if volumes.is_empty() {
+                    String::new()
+                } else {
+                    format!(": {names}")
+                };
+                format!(
+                    "The pod's emptyDir volumes would be lost{names}. No annotation counts, since emptyDirPods is Block."
+                )
+            }
+        };
+        match lift {
+            ProtectionLift::Incomplete(why) => format!("{loss} {why}"),
+            ProtectionLift::None | ProtectionLift::Lifted => loss,
+        }
+    }
+
+    /// What an administrator can do to evict such pods anyway.
+    ///
+    /// The patch names its version, since the author of a `v1alpha1` manifest has no such field.
+    #[must_use]
+    pub fn advise(self, owner: OptionsOwner<'_>) -> String {
+        let (flag, value) = (self.flag(), format!(r#"{{"{}":"Evict"}}"#, self.field()));
+        let (resource, name, spec) = match owner {
+            OptionsOwner::Maintenance(name) => ("nodemaintenances", name, value),
+            OptionsOwner::Rollout(name) => ("noderollouts", name, format!(r#"{{"template":{value}}}"#)),
+        };
+        format!(
+            "To evict all such pods anyway, pass {flag}=evict, or run: kubectl patch \
+             {resource}.v1alpha3.coordination.k8s.io {name} --type=merge -p '{{\"spec\":{spec}}}'"
+        )
+    }
+}
