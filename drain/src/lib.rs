@@ -50,6 +50,7 @@
 //! - [`node_release`]: the patch that takes a node back from its maintenances.
 //! - [`scheduling_gate`]: the scheduling gate that keeps DaemonSet pods off a drained node.
 //! - [`maintenance_nodes`]: which nodes a NodeMaintenance selects.
+//! - [`returned_nodes`]: nodes in service that show that a NodeMaintenance was restored from a snapshot.
 //! - [`rollout`]: a NodeRollout's nodes, their order, and the checks that must pass before the next node starts.
 //! - [`agent`], [`reboots`]: the static pods that the node agent stops, and what it reports about reboots.
 //!
@@ -114,6 +115,7 @@ pub mod reboots;
 pub mod rehearsal;
 pub mod request_labels;
 mod resize;
+pub mod returned_nodes;
 pub mod returned_pods;
 pub mod role;
 pub mod rollout;

@@ -25,9 +25,15 @@ pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool
         return false;
     };
     let annotations = metadata_mut(object).entry("annotations").or_insert(Value::Null);
-    match annotations.as_object_mut() {
-        Some(all) => drop(all.insert(name.to_owned(), json!(time_text(now)))),
-        None => *annotations = json!({name: time_text(now)}),
+    if !annotations.is_object() {
+        *annotations = json!({});
+    }
+    // Without the second annotation, the controller could notice the same restore, and undo the user's confirmation.
+    let lasting =
+        (kind == kinds::nodemaintenance::KIND.kind).then_some(nodemaintenance::WAS_RESTORED_ANNOTATION);
+    if let Some(all) = annotations.as_object_mut() {
+        let names = [name].into_iter().chain(lasting);
+        all.extend(names.map(|name| (name.to_owned(), json!(time_text(now)))));
     }
     true
 }

@@ -1,6 +1,7 @@
 //! Suspends the EvictionRequests ("requests") that may no longer be wanted.
 //!
-//! A request that was restored from a backup is suspended until a user confirms it.
+//! A request that was restored from a backup is suspended until a user confirms it. While a NodeMaintenance seems to be restored
+//! but lacks the annotation, the requests of maintenances are suspended too, so that no pod is evicted before they are annotated.
 //!
 //! A request is also suspended while its only requester is about to withdraw, unless canceling is forbidden. A withdrawal is
 //! expected after a user has released the node from its maintenance by force, the node has lost its `NoExecute` taint, or another
@@ -14,6 +15,7 @@ use drydock_client::evictionrequest::{
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_release::released_from;
+use drydock_drain::returned_nodes::returned_node;
 use drydock_drain::taints;
 use k8s_openapi::api::core::v1::Node;
 
@@ -36,6 +38,7 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
     let is_released = node
         .as_ref()
         .is_some_and(|node| released_from(node).next().is_some());
+    let record = node.as_deref().and_then(node_state::record);
     let suspension = if request
         .metadata
         .annotations
@@ -43,19 +46,26 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
         .any(|all| all.contains_key(RESTORED_ANNOTATION))
     {
         Suspension::Restored
-    } else if (is_released || is_over) && ends_with_its_requester(request) {
+    } else if ((is_released || is_over) && ends_with_its_requester(request))
+        || (node.is_some() && record.is_none() && is_restore_suspected(stores))
+    {
         Suspension::NoLongerWanted
     } else {
         return None;
     };
-    let record = node.as_deref().and_then(node_state::record).unwrap_or_default();
-    let is_wanted = record.drainers().any(|one| {
+    let is_wanted = record.unwrap_or_default().drainers().any(|one| {
         stores.maintenances.get("", &one.name).is_some_and(|stored| {
             stored.spec.stage == Stage::Drain
                 && one.is(&one.name, stored.metadata.uid.as_deref().unwrap_or_default())
         })
     });
     (!is_wanted).then_some(suspension)
+}
+
+/// Whether the caches show a maintenance that was restored, but is not annotated yet.
+fn is_restore_suspected(stores: &Stores) -> bool {
+    let mut maintenances = stores.maintenances.all().into_iter();
+    maintenances.any(|one| returned_node(&one, |name| stores.nodes.get("", name)).is_some())
 }
 
 /// Whether the request was made for a `NoExecute` taint that the node no longer has.
@@ -89,6 +99,31 @@ mod tests {
                 "spec": {"requesters": [{"name": TAINT_REQUESTER}]},
             }));
             assert_eq!(suspension(&stores, &request, &pod(&json!({}))), expected);
+        }
+    }
+
+    #[test]
+    fn a_request_of_a_maintenance_waits_while_a_restore_is_not_annotated_yet() {
+        for (requester, is_cordoned, expected) in [
+            (OURS, false, Some(Suspension::NoLongerWanted)),
+            (OURS, true, None),
+            ("a.example.com", false, None),
+        ] {
+            let stores = empty_stores();
+            stores.nodes.put(typed(json!({
+                "metadata": {"name": "one", "creationTimestamp": "2027-01-01T00:00:00Z"},
+                "spec": {"unschedulable": is_cordoned},
+            })));
+            let term =
+                json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["one"]}]});
+            stores.maintenances.put(typed(json!({
+                "metadata": {"name": "m"},
+                "spec": {"stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [term]}},
+                "status": {"startTime": "2027-01-02T00:00:00Z", "nodeStatuses": [{"nodeRef": {"name": "one"}}]},
+            })));
+            let request = typed(json!({"metadata": {}, "spec": {"requesters": [{"name": requester}]}}));
+            let found = suspension(&stores, &request, &pod(&json!({})));
+            assert_eq!(found, expected, "{requester} {is_cordoned}");
         }
     }
 

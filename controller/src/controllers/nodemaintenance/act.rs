@@ -16,6 +16,7 @@ mod log;
 mod node_write;
 mod rejections;
 mod requests;
+mod restored;
 
 use std::collections::{BTreeSet, HashSet};
 use std::future::Future;
@@ -421,6 +422,9 @@ impl PlanExecutor {
                 }
                 with_finalizers(finalizers.filter(|one| *one != COMPLETION_FINALIZER).collect())
             }
+            MaintenanceAction::MarkRestored => {
+                return Box::pin(restored::mark(&self.context, observed, index)).await;
+            }
             MaintenanceAction::Delete => {
                 let preconditions = Preconditions {
                     uid: maintenance.metadata.uid.clone(),
@@ -529,6 +533,9 @@ impl PlanExecutor {
 
 /// Whether the new status is written at once, bypassing the rate limit on status writes. True for the first status, and for a
 /// change of `stageStatuses`, of `cordonedBefore`, or of a condition's status or reason.
+///
+/// Also true if fewer nodes are selected. A released node that is selected again while the status still lists it would look like
+/// the result of a restore.
 fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStatus) -> bool {
     let Some(before) = before else { return true };
     let conditions = |status: &NodeMaintenanceStatus| -> Vec<(String, String, String)> {
@@ -539,6 +546,7 @@ fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStat
     };
     before.stage_statuses != after.stage_statuses
         || before.cordoned_before != after.cordoned_before
+        || after.selected_nodes < before.selected_nodes
         || conditions(before) != conditions(after)
 }
 

@@ -9,6 +9,7 @@
 //! | a pod's eviction is requested | the maintenances of the node whose drain evicts the pod |
 //! | a maintenance's condition `Drained` becomes true | the nodes that it selects |
 //! | a maintenance is completed because its node is gone | that node |
+//! | a maintenance is annotated as restored | the node that shows the restore, and then the maintenance |
 //!
 //! Where the plan relies on a node's volumes being detached, they are checked together with its pods. A step that is not
 //! confirmed is left for a later round. Nothing is read while a drain only waits for its pods to go.
@@ -20,9 +21,10 @@ use std::time::Duration;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_connect::objects::Api;
 use drydock_drain::nodes::is_cordoned;
+use drydock_drain::returned_nodes::returned_node;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
-use kube::api::ListParams;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::model::{
     ClusterState, EmptyNodeAssumption, MaintenanceAction, MaintenanceEvent, NodeBinding, Plan, RequestAction,
@@ -88,7 +90,7 @@ pub(super) struct UnconfirmedSteps {
     nodes: BTreeMap<usize, String>,
     /// All nodes of each maintenance that differs from its cached version, or that could not be read.
     outdated_nodes: HashSet<usize>,
-    /// The maintenances that must neither be reported as drained nor be completed yet, because a read of their nodes has not
+    /// The maintenances that must not be reported as drained, completed or annotated as restored yet, because a read of their nodes has not
     /// confirmed the cache.
     selections: HashSet<usize>,
     /// When to read again.
@@ -322,14 +324,10 @@ impl Confirmer {
     }
 
     async fn read_maintenance(&self, cached: &NodeMaintenance) -> Result<(), String> {
-        let (cached, api) = (&cached.metadata, self.context.clients.drydock.clone());
+        let cached = &cached.metadata;
         let name = cached.name.as_deref().unwrap_or_default();
-        // List by name, because only the RBAC role for rollouts grants `get`, and drains must work without that role.
-        let params = ListParams::default().fields(&format!("metadata.name={name}"));
-        let read = call(Api::<NodeMaintenance>::all(api).list_metadata(&params)).await;
-        let listed = read.map_err(|error| format!("cannot read maintenance {name}: {error}"))?;
-        let mut current = listed.items.iter().map(|one| &one.metadata);
-        if !current.any(|one| {
+        let current = self.current_metadata(name).await?;
+        if !current.is_some_and(|one| {
             one.uid == cached.uid && one.generation == cached.generation && one.deletion_timestamp.is_none()
         }) {
             return Err(format!("maintenance {name} has changed"));
@@ -337,8 +335,16 @@ impl Confirmer {
         Ok(())
     }
 
-    /// Reads a maintenance's nodes if the plan newly reports the maintenance as drained, or completes it because its node is
-    /// gone. Returns the maintenances for which the read does not confirm the cache.
+    async fn current_metadata(&self, name: &str) -> Result<Option<ObjectMeta>, String> {
+        let api = self.context.clients.drydock.clone();
+        let params = reads::by_name(name);
+        let read = call(Api::<NodeMaintenance>::all(api).list_metadata(&params)).await;
+        let listed = read.map_err(|error| format!("cannot read maintenance {name}: {error}"))?;
+        Ok(listed.items.into_iter().next().map(|one| one.metadata))
+    }
+
+    /// Reads a maintenance's nodes if the plan newly reports the maintenance as drained, completes it because its node is gone,
+    /// or annotates it as restored. Returns the maintenances for which the read does not confirm the cache.
     async fn check_selections(
         &self,
         observed: &ObservedCluster,
@@ -353,19 +359,16 @@ impl Confirmer {
             };
             let subject = ReadSubject::Selection(one.name.clone());
             if *action == MaintenanceAction::CompleteWithoutNode {
-                reads.push((*index, subject, None, self.read_absence(object).left_future()));
+                reads.push((*index, subject, None, self.read_absence(object).boxed()));
+            } else if let (MaintenanceAction::MarkRestored, Some(node)) = (action, &one.returned_node) {
+                reads.push((*index, subject, None, self.read_restore(object, node).boxed()));
             } else if matches!(action, MaintenanceAction::WriteStatus(status) if is_drained(status))
                 && !is_drained(&one.status)
                 && !one.nodes.iter().any(|node| unconfirmed.nodes.contains_key(node))
             {
                 let nodes = one.nodes.iter().filter_map(|node| observed.nodes.get(*node));
                 let uids = nodes.map(|node| node.metadata.uid.clone()).collect();
-                reads.push((
-                    *index,
-                    subject,
-                    None,
-                    self.read_selection(object, uids).right_future(),
-                ));
+                reads.push((*index, subject, None, self.read_selection(object, uids).boxed()));
             }
         }
         let unconfirmed_by_index = self.read_all(reads).await;
@@ -383,6 +386,26 @@ impl Confirmer {
         .map_err(|error| format!("cannot list its nodes: {error}"))?;
         if exists {
             return Err("the controller's watch of nodes has not delivered its node".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Confirms that `node` is back in service, although the maintenance says that it keeps the node cordoned.
+    ///
+    /// The maintenance is read last. Otherwise it could end between the reads, and so explain why the node is in service.
+    async fn read_restore(&self, maintenance: &NodeMaintenance, node: &str) -> Result<(), String> {
+        let read = reads::node(&self.context.clients.host, node).await;
+        let current = read.map_err(|error| format!("cannot read node {node}: {error}"))?;
+        if returned_node(maintenance, |name| current.as_ref().filter(|_| name == node)).is_none() {
+            return Err(format!(
+                "the controller's watch of nodes has not delivered a change of node {node}"
+            ));
+        }
+        let cached = &maintenance.metadata;
+        let name = cached.name.as_deref().unwrap_or_default();
+        let current = self.current_metadata(name).await?;
+        if current.is_none_or(|one| one.resource_version != cached.resource_version) {
+            return Err(format!("maintenance {name} has changed"));
         }
         Ok(())
     }

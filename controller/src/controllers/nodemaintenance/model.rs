@@ -64,6 +64,9 @@ pub struct Maintenance {
     pub status: NodeMaintenanceStatus,
     /// Whether it was restored from a backup, and no user has confirmed yet that it should continue.
     pub is_restored: bool,
+    /// The name of a node in service that suggests that the maintenance was restored, although nobody has annotated it. The
+    /// maintenance is then treated as restored, until it has the annotation or the caches have caught up.
+    pub returned_node: Option<String>,
     /// By node name: the nodes that its selector matches but that it must not change, each with the reason. They are not in
     /// `nodes`.
     pub skipped_nodes: BTreeMap<String, SkippedNodeReason>,
@@ -565,6 +568,8 @@ pub enum MaintenanceAction {
     SetStageComplete,
     /// Set the stage to Complete, because the node that the maintenance is bound to is gone.
     CompleteWithoutNode,
+    /// Annotate the maintenance, its rollout and its unfinished requests as restored. See [`Maintenance::returned_node`].
+    MarkRestored,
     /// Remove the completion finalizer.
     RemoveFinalizer,
     /// Delete the completed maintenance, because its `ttlSecondsAfterComplete` has passed.

@@ -16,6 +16,7 @@ use drydock_drain::empty_dirs::is_safe_to_evict;
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::maintenance_nodes::{MaintenanceNodes, start_time};
 use drydock_drain::plan::{DrainRules, is_shutdown};
+use drydock_drain::returned_nodes::returned_node;
 use drydock_drain::{pods, surge};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -27,7 +28,7 @@ use super::model::{
     ClusterState, LoadBalancing, Maintenance, NodeBinding, Plan, PodController, PodFacts, PodProperties,
     RequestFacts, StaticPods,
 };
-use super::nodes::{NodeChanges, SortedNodes, has_maintenance_leftovers};
+use super::nodes::{NodeChanges, SortedNodes, has_maintenance_leftovers, position};
 use super::own_pods::decisions::OwnPodDecisions;
 use super::own_pods::inventory::OwnPodInventory;
 use super::recovery::recover_records;
@@ -495,6 +496,7 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance, all: &Sorte
     };
     let (left_out, nodes): (Vec<usize>, _) = cached.nodes.iter().copied().partition(is_left_out);
     let left_out = left_out.into_iter().filter_map(|index| all.facts.get(index));
+    let node_named = |name: &str| all.objects.get(position(&all.facts, name)?).cloned();
     Maintenance {
         name: metadata.name.clone().unwrap_or_default(),
         uid: metadata.uid.clone().unwrap_or_default(),
@@ -519,6 +521,7 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance, all: &Sorte
             .annotations
             .iter()
             .any(|all| all.contains_key(RESTORED_ANNOTATION)),
+        returned_node: returned_node(object, node_named).map(str::to_owned),
         skipped_nodes: BTreeMap::new(),
         binding: NodeBinding::of(object),
     }

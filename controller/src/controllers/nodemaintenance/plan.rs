@@ -40,11 +40,13 @@ mod timer;
 mod volumes;
 mod waits;
 
+use std::collections::HashSet;
+
 use jiff::Timestamp;
 
 use super::model::{ClusterState, Plan};
 
-use cluster::Cluster;
+use cluster::{Cluster, Node};
 use ids::Id;
 use progress::Progress;
 use rejections::RejectedNodes;
@@ -79,7 +81,18 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
         }
         plan.events.extend(events);
     }
-    for pod in cluster.pods.iter() {
+    // A withdrawal cannot be undone, so leave the requests alone on nodes that are skipped only because of what the caches show.
+    let in_doubt = state
+        .maintenances
+        .iter()
+        .filter(|one| one.returned_node.is_some());
+    let in_doubt: HashSet<_> = in_doubt.flat_map(|one| one.skipped_nodes.keys()).collect();
+    let is_in_doubt = |node: &Node<'_>| node.drains.is_empty() && in_doubt.contains(&node.name);
+    for pod in cluster
+        .pods
+        .iter()
+        .filter(|pod| !is_in_doubt(&cluster.nodes[pod.node]))
+    {
         if let Some((action, deadlines)) = requests::plan(&progress, &cordon_owners, &taints, *pod) {
             plan.requests.push((pod.position, action));
             plan.deadlines

@@ -42,10 +42,7 @@ pub(super) async fn visit_nodes(
     // cluster for each. The named nodes are also enough for `EverSelected`, because the selector cannot change after the stage
     // Idle.
     let lists = match selector.and_then(listed_nodes) {
-        Some(names) if names.len() <= MAX_SINGLE_READS => {
-            let one = |name| ListParams::default().fields(&format!("metadata.name={name}"));
-            names.into_iter().map(one).collect()
-        }
+        Some(names) if names.len() <= MAX_SINGLE_READS => names.into_iter().map(by_name).collect(),
         _ => vec![ListParams {
             label_selector: selector
                 .filter(|_| scope == NodeReadScope::Selected)
@@ -63,6 +60,22 @@ pub(super) async fn visit_nodes(
         .await?;
     }
     Ok(())
+}
+
+/// The node of this name, if it exists.
+pub(super) async fn node(host: &Client, name: &str) -> Result<Option<Node>, Error> {
+    let mut found = None;
+    for_each_listed(&Api::<Node>::all(host.clone()), by_name(name), |node| {
+        found = Some(node)
+    })
+    .await?;
+    Ok(found)
+}
+
+/// A list of one object. Only the RBAC role for rollouts grants `get` on nodes and maintenances, and drains must work without
+/// that role.
+pub(super) fn by_name(name: &str) -> ListParams {
+    ListParams::default().fields(&format!("metadata.name={name}"))
 }
 
 /// The names of the only nodes that a valid selector can select; `None` unless each of its `nodeSelectorTerms` names a node.

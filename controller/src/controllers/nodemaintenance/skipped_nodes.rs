@@ -19,7 +19,7 @@ pub(super) fn skip_nodes(maintenances: &mut [Maintenance], nodes: &mut [NodeFact
                 maintenance
                     .skipped_nodes
                     .insert(node.name.clone(), SkippedNodeReason::Released);
-            } else if maintenance.is_restored
+            } else if (maintenance.is_restored || maintenance.returned_node.is_some())
                 && !recorded.any(|one| one.is(&maintenance.name, &maintenance.uid))
             {
                 maintenance

@@ -7,5 +7,6 @@ mod options;
 mod own_pods;
 mod rejected_writes;
 mod servers;
+mod snapshot;
 mod vanished;
 mod velero;

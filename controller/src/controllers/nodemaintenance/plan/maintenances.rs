@@ -83,7 +83,7 @@ pub(super) fn plan(
     (action, events)
 }
 
-/// The change of the finalizer or the stage that must be made before the maintenance goes on.
+/// The change of the metadata or the stage that must be made before the maintenance goes on.
 fn first_change(
     cordon_owners: &ByNode<CordonOwners>,
     maintenance: &Maintenance<'_>,
@@ -97,6 +97,10 @@ fn first_change(
             .then_some(MaintenanceAction::SetStageComplete),
         Stage::Cordon | Stage::Drain if maintenance.binding == NodeBinding::Missing => {
             Some(MaintenanceAction::CompleteWithoutNode)
+        }
+        // This comes before any new status, which would no longer list the node.
+        Stage::Cordon | Stage::Drain if maintenance.returned_node.is_some() => {
+            Some(MaintenanceAction::MarkRestored)
         }
         Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => Some(MaintenanceAction::AddFinalizer {
             is_restored: maintenance.has_started(),

@@ -7,6 +7,7 @@ mod load_balancers;
 mod lookups;
 mod new_nodes;
 mod rejected_writes;
+mod restores;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -178,6 +178,9 @@ impl Cluster {
                 MaintenanceAction::SetStageComplete | MaintenanceAction::CompleteWithoutNode => {
                     maintenance.stage = Stage::Complete;
                 }
+                MaintenanceAction::MarkRestored => {
+                    (maintenance.is_restored, maintenance.returned_node) = (true, None)
+                }
                 MaintenanceAction::WriteStatus(status) => maintenance.status = *status,
             }
         }
