@@ -65,3 +65,28 @@ pub async fn count_others(context: &Context, budget: &PodDisruptionBudget, pod: 
     });
     Ok(i32::try_from(others.count()).unwrap_or(i32::MAX))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::fixtures::{empty_stores, typed};
+
+    #[test]
+    fn the_entry_that_release_0_12_wrote_for_a_hand_over_belongs_to_its_pod() {
+        let [objects, marks] = [
+            include_str!("../../../tests/fixtures/0.12.0/objects.json"),
+            include_str!("../../../tests/fixtures/0.12.0/marks.json"),
+        ]
+        .map(|text| serde_json::from_str::<Value>(text).unwrap());
+        let stores = empty_stores();
+        stores.hooks.put(typed(objects["evictionhooks"][0].clone()));
+        stores
+            .budgets
+            .put(typed(marks["poddisruptionbudgets"][0].clone()));
+        let pods: Vec<Pod> = typed(marks["pods"].clone());
+        let with_entry = pods.iter().filter(|pod| has_entry(&stores, pod));
+        assert_eq!(with_entry.map(Pod::name).collect::<Vec<_>>(), ["db-1"]);
+    }
+}

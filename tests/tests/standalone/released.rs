@@ -10,6 +10,8 @@
 //! and its maintenance are from just before the deletion.
 //! That of 0.10.0 is from a control plane without the bridge's webhook: the Lease of a leader whose self-test has failed.
 //! Those of 0.11.0 are from a control plane too: the Lease of a leader whose self-test has no result, and a drain by hostname.
+//! Those of 0.12.0 are from simulated nodes: a rollout with a node that is done, one failed, one acting and one pending; a drain by
+//! the plugin that waits for a hook's Job; and drains from minimal manifests of both versions. The volume lacks its ballast file.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +23,11 @@ use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, NodeRollout, Phase};
 use drydock_drain::agent::Agent;
-use drydock_drain::history::{History, HookResult, Outcome, WorkloadEffect};
+use drydock_drain::history::{History, HookResult, Outcome, WATERMARK_ANNOTATION, Watermark, WorkloadEffect};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_drain::{Attempts, deadlines};
+use drydock_drain::node_record;
+use drydock_drain::returned_nodes::returned_node;
 use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
@@ -63,7 +67,11 @@ fn comparable(objects: &Value) -> Vec<Value> {
 }
 
 async fn serves_the_objects(release: &str, flags: &[&str]) -> Result<Standalone> {
-    let server = Standalone::start_with(&[flags, &[&encryption(release)]].concat()).await?;
+    let (key, mut flags) = (encryption(release), flags.to_vec());
+    if std::fs::exists(format!("{FIXTURES}/{release}/encryption.yaml"))? {
+        flags.push(&key);
+    }
+    let server = Standalone::start_with(&flags).await?;
     let caller = server.caller(Protocol::Http2)?;
     for (resource, objects) in fixture::<BTreeMap<String, Value>>(release, "objects.json")? {
         let list = caller.get(&format!("{ROOT}/{resource}")).await?.expect(200)?;
@@ -154,7 +162,7 @@ async fn a_migrated_store_is_recognized_and_served_above_its_old_versions() -> R
 /// The volume was copied while its server ran, so the newest writes are only in the write-ahead log.
 #[tokio::test]
 async fn the_volume_of_a_running_server_is_served() -> Result<()> {
-    for release in ["0.1.1", "0.2.0"] {
+    for release in ["0.1.1", "0.2.0", "0.12.0"] {
         let directory = volume_of(release).await?;
         let data = directory.path().display().to_string();
         serves_the_objects(release, &["--data-dir", &data]).await?;
@@ -463,5 +471,46 @@ fn a_drain_of_release_0_11_keeps_its_node_and_leaves_out_the_next_one() -> Resul
     ensure!(selection.contains(&node));
     node.metadata.creation_timestamp = serde_json::from_value(json!("2027-02-01T00:00:00Z"))?;
     ensure!(selection.leaves_out(&node));
+    Ok(())
+}
+
+#[test]
+fn the_drains_of_release_0_12_are_read_whole_and_keep_their_nodes() -> Result<()> {
+    let (objects, marks): (Value, Value) = (
+        fixture("0.12.0", "objects.json")?,
+        fixture("0.12.0", "marks.json")?,
+    );
+    let nodes: Vec<Node> = serde_json::from_value(marks["nodes"].clone())?;
+    let named = |name: &str| {
+        nodes
+            .iter()
+            .find(|node| node.metadata.name.as_deref() == Some(name))
+    };
+    let stored: [Value; 5] = serde_json::from_value(objects["nodemaintenances"].clone())?;
+    for stored in stored {
+        let maintenance: NodeMaintenance = serde_json::from_value(stored.clone())?;
+        assert_eq!(json!(maintenance.spec), stored["spec"]);
+        assert_eq!(json!(maintenance.status), stored["status"]);
+        let selection = MaintenanceNodes::of(&maintenance);
+        let node = nodes.iter().find(|node| selection.contains(node));
+        let record = node.and_then(node_record::record).context("the node's record")?;
+        assert_eq!(record.names(), stored["metadata"]["name"]);
+        assert_eq!(returned_node(&maintenance, named), None);
+    }
+    Ok(())
+}
+
+#[test]
+fn the_history_of_release_0_12_and_its_watermark_are_read() -> Result<()> {
+    let stored: ConfigMap = fixture("0.12.0", "history.json")?;
+    let history = History::from_data(stored.data.as_ref())?;
+    let harms: Vec<_> = (history.drains.iter().flat_map(|drain| &drain.harms))
+        .map(|harm| (harm.workload.to_string(), harm.effect))
+        .collect();
+    assert_eq!(harms, [("shop/scratch".to_owned(), WorkloadEffect::Interrupted)]);
+    let marks: Value = fixture("0.12.0", "marks.json")?;
+    let text = marks["leases"][1]["metadata"]["annotations"][WATERMARK_ANNOTATION].as_str();
+    let watermark: Watermark = serde_json::from_str(text.context("a watermark")?)?;
+    assert_eq!(Some(watermark.resource_version), stored.metadata.resource_version);
     Ok(())
 }

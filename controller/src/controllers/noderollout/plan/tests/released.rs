@@ -1,4 +1,4 @@
-//! Tests that a rollout whose status release 0.11.0 has stored finishes, and repeats no action.
+//! Tests that a rollout whose status an earlier release has stored finishes, and repeats no action.
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ fn stored<K: DeserializeOwned + ResourceExt>(list: &Value) -> Objects<K> {
 }
 
 #[test]
-fn the_rollout_that_the_release_wrote_finishes_from_each_phase() {
+fn the_rollout_that_release_0_11_wrote_finishes_from_each_phase() {
     let fixture = include_str!(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../tests/fixtures/0.11.0/rollout.json"
@@ -114,6 +114,41 @@ fn the_rollout_that_the_release_wrote_finishes_from_each_phase() {
         (world.condition(COMPLETE).as_str(), world.created.len()),
         ("Complete: Nodes: 6 done, 0 skipped, 0 gone.", 1)
     );
+}
+
+#[test]
+fn the_rollout_that_release_0_12_wrote_finishes_and_keeps_its_record() {
+    let [objects, marks] = [
+        include_str!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../tests/fixtures/0.12.0/objects.json"
+        )),
+        include_str!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../tests/fixtures/0.12.0/marks.json"
+        )),
+    ]
+    .map(|text| serde_json::from_str::<Value>(text).unwrap());
+    let mut world = World::default();
+    // The world's helpers expect this name. The maintenances and nodes refer to the rollout by its UID.
+    let mut rollouts = objects["noderollouts"].clone();
+    rollouts[0]["metadata"]["name"] = json!("r");
+    world.rollouts = stored(&rollouts);
+    world.maintenances = stored(&objects["nodemaintenances"]);
+    world.maintenances.retain(|name, _| name.starts_with("patch-"));
+    world.nodes = stored(&marks["nodes"]);
+    world.now = world.entry("node-3").phase_time.unwrap().0.as_second();
+    let status = |world: &World| json!(world.rollouts["r"].status);
+    let before = &objects["noderollouts"][0]["status"];
+    assert_eq!(status(&world), *before);
+    assert_eq!(world.pass(9).state(), "node-2=Failed/ActionFailed node-3=Acting");
+    world.complete("node-3").pass(9).complete("node-4").pass(9);
+    world.retry("node-2").complete("node-2").pass(9);
+    assert_eq!(
+        (world.condition(COMPLETE).as_str(), world.created.len()),
+        ("Complete: Nodes: 4 done, 0 skipped, 0 gone.", 2)
+    );
+    assert_eq!(status(&world)["finishedNodes"][0], before["finishedNodes"][0]);
 }
 
 #[test]
