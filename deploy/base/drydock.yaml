@@ -1309,7 +1309,6 @@ metadata:
   labels: {app.kubernetes.io/part-of: drydock}
   annotations:
     admissions.enforcer/disabled: "true"
-    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: own-evictions.drydock.local
   clientConfig:
@@ -1338,7 +1337,6 @@ metadata:
   # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
   annotations:
     admissions.enforcer/disabled: "true"
-    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:

@@ -9,7 +9,6 @@ metadata:
   annotations:
     admissions.enforcer/disabled: "true"
     cert-manager.io/inject-ca-from: drydock-system/drydock-controller
-    installer.drydock.local/inject-path: "true"
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:

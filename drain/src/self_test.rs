@@ -16,8 +16,7 @@ use crate::rehearsal::NO_UID;
 
 /// The annotation of the controllers' Lease. Its value is a [`BridgeFailure`] in JSON.
 pub const FAILURE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-unreachable";
-/// The annotation of the controllers' Lease whose value is a [`BridgeUntested`] in JSON. It is separate from
-/// [`FAILURE_ANNOTATION`], because the plugin of release 0.10 takes any note there for a failure.
+/// The annotation of the controllers' Lease whose value is a [`BridgeUntested`] in JSON.
 pub const UNTESTED_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-untested";
 /// The controller's flag that names the namespace of its probes.
 pub const NAMESPACE_FLAG: &str = "--eviction-bridge-self-test-namespace";

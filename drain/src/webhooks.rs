@@ -5,8 +5,6 @@
 
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
 
-/// The annotation that asks the installer to write the path of a webhook configuration.
-pub const INJECT_PATH_ANNOTATION: &str = "installer.drydock.local/inject-path";
 /// How many hexadecimal digits a secret has at least.
 const SECRET_DIGITS: usize = 32;
 

@@ -1,6 +1,6 @@
 //! Writes the secret path by which the controller recognizes kube-apiserver into each of Drydock's webhook configurations.
 
-use drydock_drain::webhooks::{AdmissionWebhook, INJECT_PATH_ANNOTATION};
+use drydock_drain::webhooks::AdmissionWebhook;
 use kube::api::Patch;
 use serde_json::json;
 
@@ -10,13 +10,8 @@ use crate::{Error, registered};
 pub(crate) async fn reconcile(host: &Host) -> Result<(), Error> {
     for configuration in registered::own_webhooks(host).await? {
         let metadata = configuration.metadata();
-        // A rollback to a release without secrets removes the annotation while this installer still runs. That release's
-        // controller would not answer at a secret path.
-        let mut annotations = metadata.annotations.iter();
-        let is_asked = annotations.any(|all| all.get(INJECT_PATH_ANNOTATION).is_some_and(|it| it == "true"));
         let mut known = AdmissionWebhook::ALL.into_iter();
-        let Some(webhook) = known.find(|one| is_asked && metadata.name.as_deref() == Some(one.configuration))
-        else {
+        let Some(webhook) = known.find(|one| metadata.name.as_deref() == Some(one.configuration)) else {
             continue;
         };
         let mut lacking = configuration.clients();

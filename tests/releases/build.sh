@@ -2,13 +2,11 @@
 # Builds the last release from the Git history, once per machine, and prints the directory with its source and its bin/.
 #
 #   build.sh [--source]   with the flag, nothing is compiled
-#   build.sh COMMIT       an earlier release
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/releases
 read -r commit _ < <(tail -n 1 "$root/tests/releases/commits")
-[ "${1:---source}" = --source ] || commit=$1
 release=$cache/$commit
 programs=(drydock-apiserver drydock-controller drydock-installer drydock-node-agent kubectl-drydock)
 

@@ -13,7 +13,7 @@ use crate::runtime::sync::lock;
 pub struct StoreId(Mutex<Option<String>>);
 
 impl StoreId {
-    /// The identity; `None` until a server has published one, which those of release 0.10 and earlier do not.
+    /// The identity; `None` until a server has published one.
     #[must_use]
     pub fn get(&self) -> Option<String> {
         lock(&self.0).clone()

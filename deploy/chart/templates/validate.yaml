@@ -20,11 +20,6 @@
 {{- else if gt (int .Values.apiserver.replicas) 1 }}
   {{- fail "apiserver.replicas above 1 needs storage.backend=etcd: only one process can open the embedded store" }}
 {{- end }}
-{{- /* Ignoring it would change the bridge's mode without notice. It is among the defaults of 0.11.0, so this also stops --reuse-values. */}}
-{{- if not (kindIs "invalid" .Values.bridge.enabled) }}
-  {{- $instead := ternary "Its true is bridge.mode=all" "The bridge is on unless you set bridge.mode=off" (eq (toString .Values.bridge.enabled) "true") }}
-  {{- fail (printf "bridge.enabled is not a value of this chart. If you passed --reuse-values, pass --reset-then-reuse-values instead, which applies this chart's defaults. If you have set bridge.enabled yourself, remove it from your values, or add --set bridge.enabled=null. %s" $instead) }}
-{{- end }}
 {{- if and .Values.bridge.deadline (ne .Values.bridge.deadline "auto") (not (include "drydock.bridge" .)) }}
   {{- fail "bridge.deadline needs the bridge: set bridge.mode=drains, or empty bridge.deadline to turn the bridge off" }}
 {{- end }}

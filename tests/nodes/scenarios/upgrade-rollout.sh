@@ -16,7 +16,7 @@ others=$(kubectl get nodes --field-selector "metadata.name!=$own" -o 'jsonpath={
 for node in $others; do start_pod "database-$node" "$node"; done
 kubectl label pods --all app=database
 kubectl create pdb database --selector app=database --min-available 2
-show "$release/bin/kubectl-drydock" rollout start -l kubernetes.io/os --reboot --name kernel
+show "$release/bin/kubectl-drydock" rollout start -l kubernetes.io/os --reboot --name kernel --unmanaged-pods=evict
 eventually 60 cordoned_node
 first=$(cordoned_node)
 second=$(tr ' ' '\n' <<<"$others" | grep -vx "$first")
@@ -46,9 +46,6 @@ prints 1 rollout_status kernel .counts.done
 prints "$second" cordoned_node
 prints "$pod" surged_pod
 is_running "$pod"
-
-step "The stored rollout goes on evicting pods without a controller once its template says so"
-show kubectl patch noderollout kernel --type merge -p '{"spec": {"template": {"unmanagedPods": "Evict", "emptyDirPods": "Evict"}}}'
 
 step "The surge and the rollout end, and each node was rebooted once"
 open_gates single

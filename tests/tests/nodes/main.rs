@@ -174,13 +174,12 @@ async fn a_lost_quorum_blocks_no_namespace_deletion() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs a build of an earlier release: make test-all"]
-async fn an_upgrade_during_kubectl_drain_keeps_only_the_surge_that_has_opted_in() -> Result<()> {
+#[ignore = "needs a build of the last release: make test-all"]
+async fn an_upgrade_during_kubectl_drain_keeps_its_surge() -> Result<()> {
     if is_skipped()? {
         return Ok(());
     }
-    // 0.11.0, the last release whose chart surges every Deployment.
-    let release = run(script("tests/releases/build.sh").arg("5c5ac7d9")).await?;
+    let release = run(&mut script("tests/releases/build.sh")).await?;
     scenario("upgrade-drain", 2, &[&release]).await
 }
 

@@ -7,7 +7,7 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: drydock-own-evictions
   labels: {app.kubernetes.io/part-of: drydock}
-  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true" "installer.drydock.local/inject-path" "true")) | nindent 4 }}
+  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true")) | nindent 4 }}
 webhooks:
 - name: own-evictions.drydock.local
   clientConfig:

@@ -6,7 +6,7 @@ metadata:
   name: drydock-eviction-bridge
   labels: {app.kubernetes.io/part-of: drydock}
   # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
-  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true" "installer.drydock.local/inject-path" "true")) | nindent 4 }}
+  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true")) | nindent 4 }}
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:

@@ -36,7 +36,7 @@ metadata:
   name: drydock-daemonset-gate
   labels: {app.kubernetes.io/part-of: drydock}
   # Without this, AKS rewrites the namespaceSelector to leave out kube-system, where many DaemonSets are.
-  annotations: {admissions.enforcer/disabled: "true", installer.drydock.local/inject-path: "true"}
+  annotations: {admissions.enforcer/disabled: "true"}
 webhooks:
 - name: daemonset-gate.drydock.local
   clientConfig:

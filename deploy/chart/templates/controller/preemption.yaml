@@ -40,7 +40,7 @@ metadata:
   name: drydock-preemption
   labels: {app.kubernetes.io/part-of: drydock}
   # Without this, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
-  annotations: {admissions.enforcer/disabled: "true", installer.drydock.local/inject-path: "true"}
+  annotations: {admissions.enforcer/disabled: "true"}
 webhooks:
 - name: preemption.drydock.local
   clientConfig:

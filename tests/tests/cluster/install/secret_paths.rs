@@ -1,13 +1,12 @@
 //! The secret in the webhooks' paths: who writes it, what keeps it, and that no eviction waits without it.
 
 use anyhow::{Result, ensure};
-use drydock_drain::webhooks::INJECT_PATH_ANNOTATION;
 use drydock_tests::cluster::Part;
 use serde_json::{Value, json};
 
 use super::installer::{WEBHOOK, with_cluster};
 use crate::bridge::{BRIDGED, evict, guarded, webhook, would_wait};
-use crate::fixture::{Build as _, GUARD, Shell, path, repository};
+use crate::fixture::{Build as _, GUARD, Shell, repository};
 
 fn path_in(configuration: &Value) -> &str {
     let path = &configuration["webhooks"][0]["clientConfig"]["service"]["path"];
@@ -59,23 +58,6 @@ async fn the_installer_writes_it_once_and_an_apply_keeps_it() -> Result<()> {
         let rotated = cluster.get(WEBHOOK).await?;
         ensure!(path_in(&rotated) != path_in(&written));
         would_wait(&scope, "second", GUARD).await?;
-
-        // A rollback brings back a path without a secret, and removes the annotation.
-        let mut older = shipped["items"][1]
-            .clone()
-            .with(json!({"metadata": {"annotations": {INJECT_PATH_ANNOTATION: null}}}));
-        older["webhooks"][0]["clientConfig"]["service"]["path"] = json!("/admit/evictions");
-        cluster.delete_and_wait(WEBHOOK).await?;
-        cluster.create(older).await?;
-        // The installer comes to this configuration after the bridge's.
-        cluster
-            .create(shipped["items"][1].clone().named("drydock-own-evictions"))
-            .await?;
-        let own = path("ValidatingWebhookConfiguration", "", "drydock-own-evictions");
-        cluster
-            .until(&own, |it| path_in(it).starts_with("/admit/own-evictions/"))
-            .await?;
-        assert_eq!(path_in(&cluster.get(WEBHOOK).await?), "/admit/evictions");
 
         for log in [
             installer.process.log().to_owned(),
