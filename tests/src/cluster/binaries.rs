@@ -232,14 +232,10 @@ async fn built_by(script: &Path, arguments: &[&str]) -> Result<PathBuf> {
 fn profile_folder() -> Result<PathBuf> {
     let own = std::env::current_exe().context("find the folder of this program")?;
     let folder = own.parent().context("a program is in a folder")?;
-    // Test binaries are in its folder `deps`.
-    let is_deps = folder.file_name().is_some_and(|name| name == "deps");
-    let folder = if is_deps {
-        folder.parent().context("deps is in a folder")?
-    } else {
-        folder
-    };
-    Ok(folder.to_owned())
+    // Cargo puts a test binary into `build/PACKAGE/HASH/out` of that folder.
+    let depth = if folder.ends_with("out") { 4 } else { 0 };
+    let profile = folder.ancestors().nth(depth);
+    Ok(profile.context("a test is in a profile's folder")?.to_owned())
 }
 
 /// The root of the repository that this harness was compiled in.
