@@ -111,12 +111,14 @@ pub fn decode_protobuf(bytes: &[u8], message: &Message) -> Result<Value, ApiErro
 ///
 /// # Errors
 /// 400 if the body cannot be decoded, or names another kind or version. With strict field validation, 400 for unknown or
-/// duplicate fields too. Also the errors of `check_sent`, and of the kind's own protobuf decoder if it has one.
+/// duplicate fields too. Also the errors of `check_sent`, of the kind's checks for a create, and of the kind's own
+/// protobuf decoder if it has one.
 pub(super) fn decode_object<S: Store>(
     call: &ResourceCall<'_, S>,
     bytes: &Bytes,
     media_type: MediaType,
     validation: FieldValidation,
+    is_create: bool,
 ) -> Result<Value, ApiError> {
     let endpoint = &call.endpoint;
     let decoded = match endpoint.resource().capabilities.decode_protobuf {
@@ -138,6 +140,9 @@ pub(super) fn decode_object<S: Store>(
         object = Value::Object(Map::new());
     }
     check_type(call.catalog, endpoint, &mut object, bytes)?;
+    if is_create {
+        endpoint.validate_sent_for_create(&object)?;
+    }
     check_sent(endpoint, &object, &call.context.warnings)?;
     let unknown = endpoint
         .conform(&mut object)

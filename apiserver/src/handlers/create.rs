@@ -20,7 +20,7 @@ pub(super) async fn create<S: Store>(
     let _reserved = call.store.reserve_body(&bytes).await;
     let options = WriteOptions::parse("CreateOptions", &call.context.query)?;
     let format = call.format(representation)?;
-    let object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
+    let object = body::decode_object(call, &bytes, media_type, options.field_validation, true)?;
     call.context.audit.record_object(&object);
     let written = call
         .store

@@ -35,7 +35,7 @@ pub(super) async fn update<S: Store>(
     let options = WriteOptions::parse("UpdateOptions", &call.context.query)?;
     let media_type = body::content_type(&call.headers, call.reads_protobuf())?;
     let format = call.format(representation)?;
-    let mut object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
+    let mut object = body::decode_object(call, &bytes, media_type, options.field_validation, false)?;
     call.context.audit.record_object(&object);
     // Check the body's name and namespace against the URL before reading the stored object, so that a mismatch gets the same
     // error whether or not the object exists.

@@ -135,6 +135,19 @@ impl Endpoint {
             && details.is_some_and(|details| details.kind == self.served_version.names.plural)
     }
 
+    /// Runs the kind's checks of an object that is to be created, as the client sent it.
+    ///
+    /// # Errors
+    /// 422 if those checks reject the object.
+    pub fn validate_sent_for_create(&self, sent: &Value) -> Result<(), ApiError> {
+        let errors = self.resource().strategy.validate_sent_for_create(sent);
+        if errors.is_empty() {
+            return Ok(());
+        }
+        let name = metadata_text(sent, "name");
+        Err(ApiError::invalid_fields(self.group_kind(), name, &errors))
+    }
+
     /// The name that a stored object has in this version.
     #[must_use]
     pub fn name_of<'a>(&self, hub: &'a Value) -> Cow<'a, str> {

@@ -1,4 +1,4 @@
-//! Warns about spec fields that were sent as `null`. YAML reads a bare `reboot:` as `null`, which leaves the field unset,
+//! Finds spec fields that were sent as `null`. YAML reads a bare `reboot:` as `null`, which leaves the field unset,
 //! although the author probably meant `reboot: {}`.
 
 use drydock_machinery::excerpt;
@@ -12,10 +12,14 @@ const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-ap
 const MAX_WARNINGS: usize = 10;
 const MAX_PATH_BYTES: usize = 128;
 
+/// The manifest that client-side `kubectl apply` has copied into the object.
+pub(super) fn last_applied(sent: &Value) -> Option<Value> {
+    serde_json::from_str(sent.pointer(LAST_APPLIED)?.as_str()?).ok()
+}
+
 /// Warns about up to `MAX_WARNINGS` null fields in the spec, given the object as the client sent it.
 pub(super) fn warnings(sent: &Value) -> Vec<String> {
-    let applied = sent.pointer(LAST_APPLIED).and_then(Value::as_str);
-    let applied: Option<Value> = applied.and_then(|text| serde_json::from_str(text).ok());
+    let applied = last_applied(sent);
     let mut paths = Vec::new();
     for object in [Some(sent), applied.as_ref()].into_iter().flatten() {
         if let Some(spec) = object.get("spec") {

@@ -75,6 +75,12 @@ pub trait Strategy: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// The errors of an object that is to be created, as the client sent it or its apply configuration. For values that the
+    /// schema would drop, and that [`Self::validate`] therefore cannot see. The object may have any shape.
+    fn validate_sent_for_create(&self, _sent: &Value) -> ErrorList {
+        ErrorList::new()
+    }
+
     /// Normalizes a new object. Runs before validation. The system metadata has been set, and the status dropped if it is a
     /// subresource. May change everything but system metadata.
     fn prepare_for_create(&self, _object: &mut Value, _context: &WriteContext) {}

@@ -41,8 +41,8 @@ async fn a_null_is_named_however_the_manifest_is_sent() {
     for (sample, fields, pruned, path) in [
         (
             &ROLLOUTS,
-            json!({"action": {"reboot": null}}),
-            json!({"action": {}}),
+            json!({"action": {"reboot": null, "external": {}}}),
+            json!({"action": {"external": {}}}),
             "spec.action.reboot",
         ),
         (
@@ -70,6 +70,60 @@ async fn a_null_is_named_however_the_manifest_is_sent() {
             .await;
         assert_eq!(warned(labeled, 200).await, [""; 0]);
     }
+}
+
+#[tokio::test]
+async fn a_rollout_with_a_null_action_is_not_created_however_the_manifest_is_sent() {
+    let served = Served::new().await;
+    let post = format!("POST {}", ROLLOUTS.path);
+    for (action, path) in [
+        (json!({"reboot": null}), "spec.action.reboot"),
+        (json!({"job": null}), "spec.action.job"),
+        (json!({"external": null}), "spec.action.external"),
+        (json!(null), "spec.action"),
+    ] {
+        let manifest = with(&ROLLOUTS, 1, &json!({"action": action}));
+        let mut by_kubectl = with(&ROLLOUTS, 1, &json!({"action": {}}));
+        by_kubectl["metadata"]["annotations"] = json!({LAST_APPLIED: manifest.to_string()});
+        for sent in [manifest, by_kubectl] {
+            for answer in [
+                served.send(&post, &sent).await,
+                apply(&served, &ROLLOUTS, 1, &sent).await,
+            ] {
+                let cause = &answer.json(422).await["details"]["causes"][0];
+                assert_eq!(cause["field"], path);
+                assert!(cause["message"].as_str().unwrap().ends_with("reboot: {}"));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stored_rollout_with_a_null_action_can_be_restored_paused_and_deleted() {
+    let served = Served::new().await;
+    let manifest = with(&ROLLOUTS, 1, &json!({"action": {"reboot": null}}));
+    let mut backup = with(
+        &ROLLOUTS,
+        1,
+        &json!({"action": {"external": {"until": "Completed"}}}),
+    );
+    backup["metadata"]["annotations"] = json!({LAST_APPLIED: manifest.to_string()});
+    apply(&served, &ROLLOUTS, 1, &backup).await.json(201).await;
+    let item = ROLLOUTS.item(1);
+    let pause = json!({"spec": {"paused": true}});
+    let mut paused = served
+        .send(&format!("PATCH {item}"), &pause)
+        .await
+        .json(200)
+        .await;
+    paused["spec"]["action"] = json!({"reboot": null});
+    served.send(&format!("PUT {item}"), &paused).await.json(200).await;
+    apply(&served, &ROLLOUTS, 1, &manifest).await.json(200).await;
+    served
+        .send(&format!("DELETE {item}"), &Value::Null)
+        .await
+        .json(200)
+        .await;
 }
 
 #[tokio::test]

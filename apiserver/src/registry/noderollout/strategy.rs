@@ -2,7 +2,7 @@
 
 use drydock_client::nodemaintenance::DaemonSetPods;
 use drydock_client::noderollout::NodeRolloutSpec;
-use drydock_machinery::field_error::ErrorList;
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::rollout::expression_warnings;
 use drydock_proto::kinds::noderollout::KIND;
 use drydock_proto::kinds::noderollout::v1alpha3::default_action;
@@ -14,6 +14,7 @@ use crate::registry::strategy::{Strategy, WriteContext};
 use crate::registry::view::{part, text};
 use crate::registry::{nulls, restored};
 
+const ACTION: &str = "/spec/action";
 const PAUSED: &str = "/spec/paused";
 const SKIPPED_NODES: &str = "/spec/skippedNodes";
 
@@ -29,6 +30,11 @@ impl Strategy for NodeRolloutStrategy {
 
     fn check_sent(&self, sent: &Value) -> Result<Vec<String>, ErrorList> {
         Ok(nulls::warnings(sent))
+    }
+
+    /// Updates are not checked, so that a rollout that was stored with a null action can still be paused and deleted.
+    fn validate_sent_for_create(&self, sent: &Value) -> ErrorList {
+        null_action_error(sent).map_or_default(ErrorList::from)
     }
 
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
@@ -102,9 +108,34 @@ impl Strategy for NodeRolloutStrategy {
     }
 }
 
+/// Rejects a null in the place of the action. The rollout would get the default action instead, and drain a node on which nobody
+/// then works.
+///
+/// A null beside an action that is set does no harm. Neither does one in the annotation of a rollout from a backup, whose action
+/// has got its default.
+fn null_action_error(sent: &Value) -> Option<FieldError> {
+    let choices = sent.pointer(ACTION).and_then(Value::as_object);
+    if choices.is_some_and(|all| all.values().any(|choice| !choice.is_null())) {
+        return None;
+    }
+    let null_in = |object: &Value| {
+        let (action, path) = (object.pointer(ACTION)?, FieldPath::new("spec").child("action"));
+        let mut choices = ["reboot", "job", "external"].into_iter();
+        match choices.find(|name| action.get(name).is_some_and(Value::is_null)) {
+            Some(name) => Some(path.child(name)),
+            None => action.is_null().then_some(path),
+        }
+    };
+    let path = null_in(sent).or_else(|| null_in(&nulls::last_applied(sent)?))?;
+    Some(FieldError::required(
+        &path,
+        "is null, so the rollout would drain nodes without running an action; write the action as an object, such as reboot: {}",
+    ))
+}
+
 /// Gives an empty action the same default as an absent one: the Rust client sends `{}` for an action that is not set.
 fn default_empty_action(object: &mut Value) {
-    if let Some(action) = object.pointer_mut("/spec/action")
+    if let Some(action) = object.pointer_mut(ACTION)
         && action.as_object().is_some_and(Map::is_empty)
     {
         *action = default_action();

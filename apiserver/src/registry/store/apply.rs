@@ -137,6 +137,7 @@ impl<S: Store> ResourceStore<S> {
         application: &ApplyChange<'_>,
     ) -> Result<WrittenObject, ApiError> {
         let endpoint = request.endpoint;
+        endpoint.validate_sent_for_create(application.config)?;
         let mut object = application.merge(None)?;
         self.check_identity(namespace, name, &mut object)?;
         self.validate_in_served_version(request, &object, None)?;
