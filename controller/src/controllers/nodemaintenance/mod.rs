@@ -24,7 +24,7 @@ pub mod recovery;
 pub mod register;
 pub mod replacement;
 pub mod request_facts;
-mod rollout_jobs;
+pub mod rollout_jobs;
 mod selection;
 pub mod shared;
 mod skipped_nodes;

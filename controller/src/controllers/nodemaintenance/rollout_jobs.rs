@@ -12,6 +12,25 @@ use drydock_client::noderollout::{JOB_ANNOTATION, UID_LABEL};
 use super::model::Maintenance;
 use crate::cache::pod::Pod;
 
+/// The namespace and the name of the Job that a rollout runs on the node of this maintenance.
+#[must_use]
+pub fn of_maintenance(maintenance: &NodeMaintenance) -> Option<(&str, &str)> {
+    let metadata = &maintenance.metadata;
+    metadata.labels.as_ref()?.get(UID_LABEL)?;
+    metadata
+        .annotations
+        .as_ref()?
+        .get(JOB_ANNOTATION)?
+        .split_once('/')
+}
+
+/// The namespace and the name of the Job that controls the pod.
+#[must_use]
+pub fn of_pod(pod: &Pod) -> Option<(&str, &str)> {
+    let (kind, name) = pod.controller_owner()?;
+    (kind == "Job").then(|| (pod.namespace(), name))
+}
+
 /// The rollouts' Jobs, each as the index of its node, its namespace and its name.
 pub(super) struct RolloutJobs<'a>(HashSet<(usize, &'a str, &'a str)>);
 
@@ -20,10 +39,7 @@ impl<'a> RolloutJobs<'a> {
     pub(super) fn of(maintenances: &[Maintenance], objects: &'a [Arc<NodeMaintenance>]) -> Self {
         let mut jobs = HashSet::new();
         for (maintenance, object) in maintenances.iter().zip(objects) {
-            let metadata = &object.metadata;
-            let is_child = metadata.labels.iter().any(|all| all.contains_key(UID_LABEL));
-            let job = metadata.annotations.as_ref().filter(|_| is_child);
-            if let Some((namespace, name)) = job.and_then(|all| all.get(JOB_ANNOTATION)?.split_once('/')) {
+            if let Some((namespace, name)) = of_maintenance(object) {
                 jobs.extend(maintenance.nodes.iter().map(|node| (*node, namespace, name)));
             }
         }
@@ -32,7 +48,6 @@ impl<'a> RolloutJobs<'a> {
 
     /// Whether the pod belongs to the Job of the node with this index.
     pub(super) fn contains(&self, node: usize, pod: &Pod) -> bool {
-        let job = pod.controller_owner().filter(|(kind, _)| *kind == "Job");
-        job.is_some_and(|(_, name)| self.0.contains(&(node, pod.namespace(), name)))
+        of_pod(pod).is_some_and(|(namespace, name)| self.0.contains(&(node, namespace, name)))
     }
 }

@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | receive a review | [`endpoint`], [`review`] |
 //! | gather facts | the pod and its node ([`observe`]), the node's drain ([`drains`]), the facts for the last [`checks`] |
+//! | spare | the pod of a [`rollout_job`] |
 //! | in doubt | reject only where somebody has asked for [`protection`] |
 //! | detect outages | of drydock-apiserver ([`server`]), of the controller's leader ([`leaderless`]) |
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
@@ -46,6 +47,7 @@ mod replicas;
 mod requests;
 mod retries;
 mod review;
+mod rollout_job;
 mod self_test;
 mod server;
 mod siblings;
@@ -58,6 +60,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
 };
+use drydock_client::noderollout::NodeRollout;
 use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
@@ -92,6 +95,7 @@ use crate::last_checks::hand_over::{HandOver, has_unstarted_job};
 use crate::last_checks::pdb_entries::has_entry;
 use crate::last_checks::{self, EvictionBlocked, Evictor, LastChecks};
 use crate::runtime::api::Clients;
+use crate::runtime::informer::Store;
 use crate::runtime::lease_fence::LeaseFence;
 
 /// The requester name, field manager and annotation with which the bridge writes EvictionRequests.
@@ -146,6 +150,8 @@ struct Bridge {
     lookup: InterceptorFinder,
     workloads: Arc<WorkloadLookup>,
     last_checks: Arc<LastChecks>,
+    /// The cached rollouts, once they are watched.
+    rollouts: Option<Store<NodeRollout>>,
     server: Arc<ServerMonitor>,
     writer: Arc<BridgeRequestWriter>,
     attempt_records: AttemptRecords,
@@ -204,6 +210,7 @@ impl Bridge {
             lookup: InterceptorFinder::default(),
             workloads: Arc::default(),
             last_checks: Arc::default(),
+            rollouts: None,
             node_claims: NodeClaimReads::default(),
             retries: ExpectedRetries::default(),
             failed_reads: PodFailures::default(),
@@ -290,7 +297,10 @@ impl Bridge {
         mut reads: ReviewReads,
     ) -> Result<Reply, ReviewError> {
         let ReviewedEviction { review, pod, .. } = *eviction;
-        let verdict = self.verdict(pod, eviction.request, &reads).await;
+        let verdict = match self.rollout_job_verdict(pod) {
+            Some(rejection) => rejection,
+            None => self.verdict(pod, eviction.request, &reads).await,
+        };
         let may_leave_last = !review.is_by_descheduler
             && self
                 .last_checks

@@ -188,6 +188,7 @@ impl Flags {
             leaderless: LeaderlessTimer::new(Arc::clone(&registry.fence)),
             workloads: registry.shared(),
             last_checks: registry.shared(),
+            rollouts: Some(registry.watch().store()),
             ..Bridge::new(context, clients, options)
         });
         if mode == Mode::All {

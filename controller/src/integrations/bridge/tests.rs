@@ -25,6 +25,7 @@ mod leaves_last;
 mod outages;
 mod own_pods;
 mod relists;
+mod rollout_job;
 mod upkeep;
 
 const OWN: &str = "system:serviceaccount:drydock-system:drydock-controller";
