@@ -11,11 +11,18 @@ use serde_json::{Value, json};
 
 use super::operator::{add_node, start};
 
-use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, is_blocked_by, object, path_of, pod};
+use crate::bridge::{bridged_scope, evict};
+use crate::fixture::{
+    Build as _, Cluster, Scope, TIMEOUT, is_blocked_by, name, object, path_of, pod, request_of,
+};
 
 /// A scope with one node, the guide's CronJob, and the controller's permission for Jobs.
 async fn prepare(cluster: &Cluster, name: &str) -> Result<Scope> {
-    let scope = cluster.scope(name).await?;
+    equip(cluster, cluster.scope(name).await?).await
+}
+
+async fn equip(cluster: &Cluster, scope: Scope) -> Result<Scope> {
+    let name = &scope.name;
     add_node(&scope, &format!("{name}-0"), &[]).await?;
     let cron_job = block("docs/guides/from-system-upgrade-controller.md", "cronjob")?;
     let cron_job = cron_job.replace("namespace: ops", &format!("namespace: {name}"));
@@ -75,7 +82,7 @@ async fn an_upgrade_that_kills_its_own_pod_completes() -> Result<()> {
     for phase in ["Failed", "Succeeded"] {
         let pending = format!("{}?fieldSelector=status.phase%3DPending", scope.path("Pod", ""));
         let pods = scope.until(&pending, |list| list["items"][0].is_object()).await?;
-        let pod = scope.path("Pod", crate::fixture::name(&pods["items"][0]));
+        let pod = scope.path("Pod", name(&pods["items"][0]));
         scope
             .patch(
                 &format!("{pod}/status?fieldManager=test"),
@@ -140,6 +147,42 @@ async fn a_job_waits_while_its_node_has_another_pod_and_is_withdrawn_even_after_
         .patch(&maintenance, json!({"spec": {"stage": "Complete"}}))
         .await?;
     scope.until(&jobs, has_no_job).await?;
+    for path in policy {
+        scope.delete(&path).await?;
+    }
+    scope.remove().await
+}
+
+#[tokio::test]
+async fn the_bridge_spares_a_working_pod_and_its_deletion_fails_the_node() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = equip(&cluster, bridged_scope(&cluster, "evicted-job").await?).await?;
+    let policy = keep_pods_pending(&scope).await?;
+    let rollout = start_jobs(&scope).await?;
+    let pod = pending_pod(&scope, &Value::Null).await?;
+    let path = scope.path("Pod", name(&pod));
+    let status = format!("{path}/status?fieldManager=test");
+    scope
+        .patch(&status, json!({"status": {"phase": "Running"}}))
+        .await?;
+    scope
+        .until(&rollout, |it| {
+            it["status"]["nodes"][0]["actionStartTime"].is_string()
+        })
+        .await?;
+    let rejection = evict(&scope, name(&pod)).await?.expect(429)?;
+    ensure!(rejection.to_string().contains("NodeRollout"), "{rejection}");
+    scope.caller.get(&request_of(&pod)).await?.expect(404)?;
+
+    // As `kubectl drain --disable-eviction` does.
+    scope.delete(&path).await?;
+    scope
+        .until(&rollout, |it| it["status"]["nodes"][0]["reason"] == "JobFailed")
+        .await?;
+    scope
+        .until(&scope.path("Job", ""), |list| list["items"][0].is_null())
+        .await?;
+    ensure!(scope.cordoned().await?.len() == 1);
     for path in policy {
         scope.delete(&path).await?;
     }

@@ -1,6 +1,6 @@
 //! The Job controller, the garbage collector, and the kubelets of the Jobs' pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::machines::{Power, timestamp};
 use super::objects::{rollout_of, word};
+use super::rules::{REACTION, Rule};
 use super::scene::Action;
 use super::{NAMESPACE, World, is_due};
 use crate::fixture::{Build as _, is_terminating, name, object};
@@ -102,6 +103,8 @@ pub(super) struct Jobs {
     runs: Vec<Run>,
     /// By the UID of a Job, when a container of it last ran.
     worked: BTreeMap<String, Duration>,
+    /// The UIDs of the Jobs with a pod that was deleted at its work.
+    interrupted: BTreeSet<String>,
 }
 
 impl Jobs {
@@ -238,6 +241,9 @@ impl World<'_> {
         if step.is_working() {
             self.jobs.worked.insert(run.job.clone(), self.judge.attention);
         }
+        if step.is_working() && run.reported.is_some_and(Step::is_working) && is_terminating(pod) {
+            self.jobs.interrupted.insert(run.job.clone());
+        }
         let is_stopped = machine.obeys() && is_terminating(pod);
         let next = match step {
             _ if step.has_ended() && run.reported == Some(step) && is_stopped => {
@@ -300,7 +306,15 @@ impl World<'_> {
         run.started_at.get_or_insert_with(timestamp);
         let (rollout, node, is_first) = (run.rollout.clone(), run.node.clone(), run.step == Step::Pulling);
         let worked = self.jobs.worked.insert(run.job.clone(), self.judge.attention);
+        let is_repeat = self.jobs.interrupted.contains(&run.job);
         self.judge_action(&rollout, &node, worked);
+        if let Some(last) = worked.filter(|_| is_repeat) {
+            self.check(
+                Rule::OncePerAttempt,
+                self.judge.attention <= last + REACTION,
+                || format!("{rollout} repeats the work of a deleted pod on {node}"),
+            );
+        }
         if self.reboots(index) {
             self.machine(&node).awaits_boot.insert(rollout.clone());
             // The first command reboots the machine, so the kubelet may never report that the pod runs.

@@ -5,6 +5,10 @@
 //! or whose first container would put a quorum at risk. It leaves a working pod alone, which may be upgrading packages. A Job that
 //! had not begun is created again when it may run.
 //!
+//! If a pod is evicted or deleted at its work, the node fails and the Job is deleted, since the Job would start the action again.
+//! A `podFailurePolicy` cannot do that: it would also fail a Job whose pod a shutdown has stopped, and whose retry finishes the
+//! work.
+//!
 //! The node's *entry* is its item in `status.nodes`. Its `jobUID` is empty while the node has no Job, or one that is withdrawn
 //! before it has begun.
 
@@ -27,13 +31,15 @@ use crate::controllers::noderollout::model::Explanation;
 pub(super) const JOB_POLL: i32 = 2;
 
 /// Whether the Job may start a container now. Its own retries are part of an action that has begun, which neither a cancellation
-/// nor a quorum check stops.
-fn may_start(attempt: &NodeAttempt<'_>) -> Result<bool, NeedsRead> {
+/// nor a quorum check stops. Only the interruption of a pod does.
+fn may_start(attempt: &NodeAttempt<'_>, job: &Job) -> Result<bool, NeedsRead> {
     // In the phase Verifying, the node is about to be uncordoned.
     let is_drained = attempt.entry.phase != Phase::Verifying && attempt.is_drained();
     Ok(match attempt.node.filter(|_| is_drained) {
         None => false,
-        Some(_) if attempt.has_begun() => true,
+        Some(_) if attempt.has_begun() => {
+            attempt.entry.reason != NodeReason::JobFailed.as_str() && !is_interrupted(attempt, job)?
+        }
         Some(node) => {
             attempt.pass.poll(JOB_POLL);
             !is_deleting(attempt.rollout) && attempt.step_if_quorum_at_risk(node)?.is_none()
@@ -41,15 +47,25 @@ fn may_start(attempt: &NodeAttempt<'_>) -> Result<bool, NeedsRead> {
     })
 }
 
+/// Whether the Job's pod was evicted or deleted at its work. The cache counts even for a live attempt, because the pod may be gone
+/// by the time of the read.
+fn is_interrupted(attempt: &NodeAttempt<'_>, job: &Job) -> Result<bool, NeedsRead> {
+    // A Job that fails deletes its own pods.
+    Ok(attempt.has_begun()
+        && !has_ended(job)
+        && (JobRun::cached(attempt).has_interrupted_pod()
+            || JobRun::of_attempt(attempt)?.is_interrupted(job)))
+}
+
 /// Whether the Job has to be deleted before it starts a container. The caches may delay that, but only live reads cause it.
 pub(super) fn must_withdraw(attempt: &NodeAttempt<'_>, job: &Job) -> Result<bool, NeedsRead> {
-    if has_ended(job) || may_start(attempt)? {
+    if has_ended(job) || may_start(attempt, job)? {
         return Ok(false);
     }
     attempt.pass.poll(JOB_POLL);
     let live = NodeAttempt::live(attempt.pass, attempt.pool, &attempt.entry);
     let run = JobRun::live(attempt)?;
-    Ok(!may_start(&begin::observe(&live?)?)? && run.can_be_withdrawn(job))
+    Ok(!may_start(&begin::observe(&live?)?, job)? && run.can_be_withdrawn(job))
 }
 
 /// The step of a node in the phase Acting.
@@ -92,6 +108,12 @@ pub(super) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
             } else {
                 attempt.fail(&NodeReason::JobFailed, &message)
             }
+        }
+        // A Job that reboots has no retries, and its pod may be evicted while the node is already going down.
+        (Some(job), None) if !expects_reboot && is_interrupted(attempt, job)? => {
+            let message =
+                format!("The pod of Job {name} was evicted or deleted, so the action may be half done.");
+            attempt.fail(&NodeReason::JobFailed, &message)
         }
         (Some(job), None) if must_withdraw(attempt, job)? => {
             if !attempt.has_begun() {

@@ -21,6 +21,7 @@ const FINAL_CONDITIONS: [&str; 4] = ["Complete", "Failed", "SuccessCriteriaMet",
 
 /// A summary of the pods of one Job. They remain for a moment after the Job is deleted.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct JobRun {
     /// The progress of each pod.
     pods: Vec<PodProgress>,
@@ -34,6 +35,10 @@ pub(super) struct JobRun {
     has_lost_container: bool,
     /// Whether a pod that is not restarted has run its last container, whatever its phase still says.
     has_stopped: bool,
+    /// Whether a pod that has started is evicted or deleted before its end.
+    has_interrupted_pod: bool,
+    /// Whether a pod works, and is not terminating.
+    works_on: bool,
 }
 
 impl JobRun {
@@ -42,7 +47,11 @@ impl JobRun {
         let is_own =
             |pod: &&Pod| rollout_of(*pod) == Some(rollout) && pod.controller_owner() == Some(("Job", job));
         let mut run = Self::default();
-        for status in on_node.into_iter().filter(is_own).map(|pod| &pod.status) {
+        for pod in on_node.into_iter().filter(is_own) {
+            let status = &pod.status;
+            let is_under_way = matches!(status.progress, PodProgress::Working | PodProgress::BackingOff);
+            run.has_interrupted_pod |= is_under_way && pod.is_terminating();
+            run.works_on |= status.progress == PodProgress::Working && !pod.is_terminating();
             run.pods.push(status.progress);
             run.succeeded += i32::from(status.phase.as_deref() == Some("Succeeded"));
             run.failed += i32::from(status.phase.as_deref() == Some("Failed"));
@@ -62,9 +71,14 @@ impl JobRun {
         if attempt.is_live {
             return Self::live(attempt);
         }
+        Ok(Self::cached(attempt))
+    }
+
+    /// The pods of the entry's Job, from the cache.
+    pub(super) fn cached(attempt: &NodeAttempt<'_>) -> Self {
         let pods = attempt.pass.index.pods_on(&attempt.entry.name);
         let pods = pods.iter().map(|pod| &**pod);
-        Ok(Self::of(pods, uid_of(attempt.rollout), &attempt.entry.job))
+        Self::of(pods, uid_of(attempt.rollout), &attempt.entry.job)
     }
 
     /// The pods of the entry's Job, by a live read.
@@ -95,6 +109,20 @@ impl JobRun {
         self.pods.iter().any(|one| *one != PodProgress::Unstarted) || job.is_some_and(has_succeeded)
     }
 
+    /// Whether a pod that has started is terminating. A cache can show that late, but never wrongly.
+    pub(super) const fn has_interrupted_pod(&self) -> bool {
+        self.has_interrupted_pod
+    }
+
+    /// Whether the Job's next pod would repeat the work of one that was evicted or deleted.
+    ///
+    /// Such a pod may be gone before the controller has seen it terminate. The Job then counts more failures than it has failed
+    /// pods, because a pod that fails by itself stays.
+    pub(super) fn is_interrupted(&self, job: &Job) -> bool {
+        let has_lost_pod = job.status.iter().any(|status| status.failed > Some(self.failed));
+        self.has_interrupted_pod || (has_lost_pod && self.can_be_withdrawn(job))
+    }
+
     /// Whether the Job could start a container, and has no working pod that its deletion would interrupt.
     pub(super) fn can_be_withdrawn(&self, job: &Job) -> bool {
         let (Some(spec), status) = (&job.spec, job.status.as_ref()) else {
@@ -103,9 +131,11 @@ impl JobRun {
         let succeeded = status
             .and_then(|status| status.succeeded)
             .max(Some(self.succeeded));
-        let has_failed = self.failed > 0 || status.is_some_and(|status| status.failed > Some(0));
+        let has_failed = self.failed > 0
+            || self.has_interrupted_pod
+            || status.is_some_and(|status| status.failed > Some(0));
         let is_retried = spec.backoff_limit != Some(0) || spec.pod_failure_policy.is_some();
-        !self.is_working() && succeeded < Some(spec.completions.unwrap_or(1)) && (is_retried || !has_failed)
+        !self.works_on && succeeded < Some(spec.completions.unwrap_or(1)) && (is_retried || !has_failed)
     }
 }
 

@@ -3,16 +3,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use drydock_client::noderollout::JOB_ANNOTATION;
 use drydock_drain::rollout::{is_deleting, is_restored};
 use k8s_openapi::api::batch::v1::Job;
-use kube::ResourceExt;
 
 use super::attempt::is_drained;
 use super::job::JOB_POLL;
 use super::job_run::{JobRun, has_ended};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
+use crate::controllers::nodemaintenance::rollout_jobs;
 use crate::controllers::noderollout::children::{is_ended, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::job_pods::JobScope;
 use crate::controllers::noderollout::model::PodScope;
@@ -52,7 +51,7 @@ fn scopes(pass: &PlannerPass<'_>) -> BTreeSet<JobScope> {
     let is_orphaned = |scope: &JobScope| !supervising.contains(scope.rollout.as_str());
     let ended = cluster.maintenances.iter().filter(|one| is_ended(one));
     let of_maintenances = ended.filter_map(|one| {
-        let (namespace, _) = one.annotations().get(JOB_ANNOTATION)?.split_once('/')?;
+        let (namespace, _) = rollout_jobs::of_maintenance(one)?;
         Some(JobScope {
             rollout: rollout_of(*one)?.to_owned(),
             namespace: namespace.to_owned(),
@@ -74,7 +73,7 @@ fn must_withdraw(pass: &PlannerPass<'_>, rollout: &str, job: &Job) -> Result<boo
     let (node, child) = (node?, child?);
     let may_start = match node.filter(|_| is_drained(node, child)) {
         None => false,
-        Some(_) if run.has_started(Some(job)) => true,
+        Some(_) if run.has_started(Some(job)) => !run.is_interrupted(job),
         Some(node) => {
             let (pool, activity) = (None, &pass.index.activity);
             match (QuorumChecks { pass, pool, activity }).check(node) {

@@ -386,3 +386,73 @@ fn a_canceled_rollout_waits_for_the_replacement_of_a_control_plane_node() {
         world.pass(if is_replaced { 1 } else { 901 }).assert_returned();
     }
 }
+
+impl World {
+    /// Makes the pod of the only Job terminate in this state, without running the controllers.
+    fn evict_job_pod(&mut self, state: &str) {
+        let job = Arc::clone(self.jobs.values().next().unwrap());
+        let (status, deleted) = (job_pod_status(state), self.time());
+        self.put_job_pod("job", &job, &status);
+        let mut metadata = json!(self.pods["job"].metadata);
+        metadata["deletionTimestamp"] = json!(deleted);
+        self.put_object(&json!({"metadata": metadata, "spec": {"nodeName": "n1"}, "status": status}));
+    }
+}
+
+#[test]
+fn a_node_whose_job_pod_is_evicted_at_its_work_fails_and_its_job_starts_no_other() {
+    for state in ["running", "between containers", "backing off"] {
+        let mut world = with_job(state, false);
+        world.evict_job_pod(state);
+        assert_eq!(world.pass(1).state(), "n1=Failed/JobFailed", "{state}");
+        assert!(world.entry("n1").message.contains("evicted"));
+        assert!(world.collect_job_pod().pass(600).jobs.is_empty());
+        assert_eq!(world.nodes_where(is_cordoned), "n1");
+    }
+}
+
+#[test]
+fn an_eviction_that_the_controller_has_missed_shows_in_the_failures_of_the_job() {
+    for (is_evicted, expected, jobs) in [(true, "n1=Failed/JobFailed", 0), (false, "n1=Acting", 1)] {
+        let mut world = with_job("running", false);
+        let job = Arc::clone(world.jobs.values().next().unwrap());
+        world.put_job_pod("job", &job, &job_pod_status("failed"));
+        if is_evicted {
+            world.delete_pod("job");
+        }
+        world.put_job_pod("retry", &job, &job_pod_status("pulling"));
+        world.set_job_status(&job.name_any(), &json!({"failed": 1}));
+        assert_eq!(
+            (world.pass(1).state().as_str(), world.jobs.len()),
+            (expected, jobs)
+        );
+    }
+}
+
+#[test]
+fn the_eviction_of_a_job_pod_that_is_not_at_work_fails_no_node() {
+    for (state, expects_reboot) in [("pulling", false), ("succeeded", false), ("running", true)] {
+        let mut world = with_job(state, expects_reboot);
+        world.evict_job_pod(state);
+        assert_eq!(
+            (world.pass(1).state().as_str(), world.jobs.len()),
+            ("n1=Acting", 1),
+            "{state}"
+        );
+    }
+}
+
+#[test]
+fn a_job_whose_pod_is_evicted_after_the_timeout_or_a_restore_starts_no_other() {
+    let restored = json!({"metadata": {"annotations": {RESTORED_ANNOTATION: ""}}});
+    for (patch, expected) in [(json!({}), "n1=Failed/ActionTimeout"), (restored, "n1=Acting")] {
+        let mut world = with_job("running", false);
+        world.patch_rollout("r", &patch);
+        assert_eq!(
+            (world.pass(1801).state().as_str(), world.jobs.len()),
+            (expected, 1)
+        );
+        world.evict_job_pod("running");
+        assert!(world.pass(1).jobs.is_empty(), "{expected}");
+    }
+}
