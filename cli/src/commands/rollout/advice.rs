@@ -517,10 +517,13 @@ impl RolloutAdviser<'_> {
                 continue;
             }
             advice.extend(self.logs(node).or_else(|| look_at(node)));
-            advice.push(with_command(
-                format!("Fix the cause, then drain {name} again and repeat its action:"),
-                self.on_node("retry", name),
-            ));
+            let retry = match node.replacement.as_str() {
+                "" => format!("Fix the cause, then drain {name} again and repeat its action:"),
+                new => format!(
+                    "Repair the new Node {new}, then return it to service. The action is not repeated:"
+                ),
+            };
+            advice.push(with_command(retry, self.on_node("retry", name)));
             advice.push(with_command(
                 format!("Or leave {name} as it is{}, and continue:", self.undo_skip_hint()),
                 self.on_node("skip", name),

@@ -13,7 +13,8 @@
 //! - A node takes its slot with the status write that starts it, and keeps the slot at least until a status write records that
 //!   the node has finished, failed or been dropped.
 //! - A maintenance, Job or reboot is requested only after the status that calls for it is stored. That status records the name of
-//!   each maintenance and Job, and the boot ID before each reboot, so repeating a round repeats no action.
+//!   each maintenance and Job, and the boot ID before each reboot, so repeating a round repeats no action. The module `reinstall`
+//!   has the one maintenance whose name is derived instead.
 //! - An action begins only on a drained node. The rollout withdraws a Job or a reboot request that could begin on another, and
 //!   keeps the node's slot until it is certain that the action has not begun.
 //! - A node is done only if its entry says that its action has begun and succeeded. Only the module `begin` decides when an action
@@ -43,6 +44,7 @@ mod pass;
 mod queue;
 mod quorum;
 mod record;
+mod reinstall;
 mod report;
 #[cfg(test)]
 mod tests;

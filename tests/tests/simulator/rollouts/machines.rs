@@ -1,6 +1,7 @@
 //! The machines, which take time to reboot, and their kubelets for all pods but those of Jobs.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::Result;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
@@ -17,6 +18,9 @@ use crate::scenes::history::uid;
 
 /// The name of a pod that somebody runs on a node for a few seconds.
 pub(super) const DEBUGGER: &str = "debugger";
+
+/// How long a command of `--exec` goes on after its Node is deleted. The new machine joins well before that.
+const REINSTALL: Duration = Duration::from_secs(16);
 
 /// Each state but the first has the time of its end.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -147,6 +151,7 @@ impl World<'_> {
         self.log(&format!("{node} is deleted"));
         self.machine(node).power = Power::Deleted(self.after(2..6));
         self.judge_deletion(object);
+        self.programs.prolong_commands(node, Instant::now() + REINSTALL);
         self.kill_job_pods(node);
         self.delete(object, None).await.map(drop)
     }

@@ -34,6 +34,20 @@ pub(super) struct Programs {
 }
 
 impl Programs {
+    /// Whether a command of `--exec` runs on the machine of this name.
+    pub(super) fn has_command_on(&self, node: &str) -> bool {
+        let mut works = self.works.iter();
+        works.any(|work| name(&work.node) == node && matches!(work.action, Action::Exec(_)))
+    }
+
+    /// Lets the commands on a machine that is being reinstalled run until this time.
+    pub(super) fn prolong_commands(&mut self, node: &str, until: Instant) {
+        let works = self.works.iter_mut().filter(|work| name(&work.node) == node);
+        for work in works.filter(|work| matches!(work.action, Action::Exec(_))) {
+            work.until = until;
+        }
+    }
+
     pub(super) fn works_on(&self, node: &str) -> Option<&str> {
         let mut works = self.works.iter();
         works
@@ -145,7 +159,9 @@ impl World<'_> {
         let (Action::Exec(until) | Action::External(until), node) = (work.action, name(&work.node)) else {
             return Ok(());
         };
-        let is_there = self.state.get(uid(&work.node)).is_some();
+        // A command that needs no reboot of the old machine may have reinstalled it.
+        let is_there =
+            self.state.get(uid(&work.node)).is_some() || work.action == Action::Exec(Until::Completed);
         let succeeds = !self.action_fails(node)
             && is_there
             && (until != Until::Rebooted || self.shut_down(node, Some(&work.rollout)));

@@ -28,7 +28,8 @@ pub(crate) enum Rule {
     DoneHadAction,
     /// An action, or a Job's retry, begins only on a node that is cordoned and drained.
     OnlyOnDrainedNode,
-    /// A rollout acts on a node once, and once more for each retry that the operator asks for.
+    /// A rollout acts on a node once, and once more for each retry that the operator asks for. A Job does not repeat the
+    /// work of a deleted pod.
     OncePerAttempt,
     /// No action begins after its rollout was canceled.
     NoneAfterCancel,
@@ -36,7 +37,8 @@ pub(crate) enum Rule {
     LimitHolds,
     /// No two drains wait for each other.
     NoDeadlock,
-    /// The controller does not uncordon a node while its action works, or has shut it down.
+    /// The controller does not uncordon a node while its action works, or has shut it down. It cordons a Node that
+    /// registers again under a command.
     CordonedUntilBack,
     /// No start and no action takes the control plane or Drydock's store below its majority.
     QuorumHolds,
@@ -248,6 +250,15 @@ impl World<'_> {
                         .insert((fact, node.clone()), (Instant::now(), self.judge.attention));
                 }
             }
+            // A new Node is schedulable until the controller has seen it.
+            let is_reinstalled = self.machines[node].is_replacement
+                && self.programs.has_command_on(node)
+                && !self.judge.taken_over.contains(node)
+                && !self.judge.was_restored;
+            let is_kept_out = object.filter(|_| is_reinstalled).map(is_cordoned);
+            self.check_soon(Rule::CordonedUntilBack, node, is_kept_out, || {
+                format!("a command still runs on the new {node}")
+            });
             let Some(object) = object else { continue };
             let machine = &self.machines[node];
             let acting = self

@@ -225,7 +225,7 @@ impl Scene {
         let own = match rollouts[0].action {
             Action::Job { .. } => [Deed::Reboot, Deed::DeletePod],
             Action::Reboot => [Deed::Reboot, Deed::Inhibit],
-            Action::Exec(_) => [Deed::StopPlugin, Deed::StopPlugin],
+            Action::Exec(_) => [Deed::StopPlugin, Deed::Replace],
             Action::External(_) => [Deed::Reboot, Deed::Replace],
         };
         // Prefer the deeds that can interfere with the scene's action or quorum.

@@ -54,9 +54,9 @@ pub(super) fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, Nee
 pub(super) fn await_command_of_deleted_node(attempt: &NodeAttempt<'_>) -> Option<Step> {
     match attempt.exec()? {
         ExecState::Failed => reported_failure(attempt),
-        ExecState::Running if attempt.child.is_some() => Some(within_timeout(
+        ExecState::Running => Some(within_timeout(
             attempt,
-            attempt.await_action(),
+            await_exit(attempt),
             " The Node is deleted.",
         )),
         _ => None,

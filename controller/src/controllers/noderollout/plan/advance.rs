@@ -21,7 +21,7 @@ use super::attempt::{NodeAttempt, Step};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use super::verify::{done_replacement, replacement, verifying};
-use super::{begin, record};
+use super::{begin, record, reinstall};
 use crate::controllers::noderollout::children::{drained_since, is_released, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
@@ -82,7 +82,7 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
     }
     let attempt = &attempt;
     if let Some(failed) = replaced_again(attempt) {
-        return Ok(failed);
+        return Ok(reinstall::keep_cordoned(attempt, failed));
     }
     // Move a Node that is already annotated as done straight to Verifying. The entry can lag behind the annotation like this
     // after the rollout was restored from a backup.
@@ -90,16 +90,20 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
         .node
         .is_some_and(|node| RolloutNodeMetadata::is_done(node, uid_of(rollout)));
     match (&attempt.entry.phase, attempt.node) {
-        (Phase::Verifying, _) => verifying(attempt, taken),
+        (Phase::Verifying, _) => {
+            reinstall::confirm_cordon_is_cached(attempt)?;
+            verifying(attempt, taken)
+        }
         _ if is_done => Ok(attempt.enter(Phase::Verifying)),
-        (Phase::Failed, _) => Ok(failed(attempt, taken)),
+        (Phase::Failed, _) => Ok(reinstall::keep_cordoned(attempt, failed(attempt, taken))),
         (Phase::Draining, Some(node)) => draining(attempt, node),
         // The rollout was restored from a backup, and is being deleted. Drop the entry instead of waiting for the action: the
         // restored status may describe an action that ended long ago.
         (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
         (Phase::Draining | Phase::Acting, None) => {
-            Ok(await_command_of_deleted_node(attempt).unwrap_or_else(|| deleted(attempt)))
+            let step = await_command_of_deleted_node(attempt).unwrap_or_else(|| deleted(attempt));
+            Ok(reinstall::keep_cordoned(attempt, step))
         }
         _ => Ok(attempt.stay()),
     }

@@ -15,9 +15,9 @@ use drydock_drain::rollout::{
 use serde_json::json;
 
 use super::attempt::NodeAttempt;
-use super::job;
 use super::job_run::JobRun;
 use super::pass::{NeedsRead, PlannerPass};
+use super::{job, reinstall};
 use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 use crate::controllers::noderollout::template;
@@ -48,9 +48,16 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     // has to keep the node cordoned.
     let is_handed_over =
         entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(has_finalizer));
+    let mut cordon = reinstall::cordon(&attempt);
     let replacement = Some(node_to_verify(entry)).filter(|name| *name != entry.name);
     for node in [entry.name.as_str()].into_iter().chain(replacement) {
         for child in pass.index.children(rollout, node) {
+            if cordon
+                .take_if(|wanted| name_of(&*wanted) == name_of(child))
+                .is_some()
+            {
+                continue;
+            }
             let is_current = name_of(child) == entry.maintenance;
             let is_over = if is_current {
                 !is_wanted && !is_ended(child)
@@ -61,6 +68,7 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
         }
     }
     if !is_restored(rollout) {
+        writes.extend(cordon.map(|missing| Write::CreateMaintenance(Box::new(missing))));
         let active = attempt.child.filter(|child| is_wanted && !is_ended(child));
         writes.extend(active.and_then(|child| {
             Some(Write::PatchMaintenance {

@@ -28,7 +28,7 @@ impl World {
         self.annotate_child(EXEC_ANNOTATION, state)
     }
 
-    fn annotate_child(&mut self, key: &str, value: Option<&str>) -> &mut Self {
+    pub(super) fn annotate_child(&mut self, key: &str, value: Option<&str>) -> &mut Self {
         let patch = json!({"metadata": {"annotations": {key: value}}});
         self.patch_maintenance(&self.entry("n1").maintenance, &patch);
         self.pass(1)
@@ -64,7 +64,7 @@ impl World {
     }
 }
 
-fn with_exec(until: &str) -> World {
+pub(super) fn with_exec(until: &str) -> World {
     let mut world = World::new(1, &json!({"action": {"external": {"until": until}}}));
     world.use_exec();
     world

@@ -10,6 +10,7 @@ mod pods;
 mod postponed;
 mod quorum;
 mod record;
+mod reinstall;
 mod released;
 mod sizes;
 mod starts;
