@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use crate::hooks::{self, ExpressionBudget};
-use crate::pods::PodProfile;
+use crate::pods::{NO_LABELS, PodProfile};
 
 /// Whether the hook has the action `wait`, and its condition `Accepted` is not False.
 #[must_use]
@@ -46,17 +46,27 @@ pub(crate) fn profile_with<'a, 'h>(
     expression_budget: &ExpressionBudget,
 ) -> PodProfile<'a> {
     let mut profile = PodProfile::of(pod);
-    let decides = |hook: &EvictionHook| {
-        hook.metadata.namespace == pod.metadata.namespace
-            && waits(hook)
-            && Selection::of_pod(hook, profile.labels).is_some()
-            && (hook.spec.when.is_empty()
-                || expression_budget.spend(hook, |conditions| applies(conditions, &object())) == Some(true))
-    };
-    if profile.busy.is_some() && hooks.into_iter().any(decides) {
+    if profile.busy.is_some() && any_applies(pod, object, hooks, expression_budget) {
         profile.busy = None;
     }
     profile
+}
+
+/// Whether a `wait` hook among `hooks` applies to the pod. `object` returns the full pod.
+pub(crate) fn any_applies<'h>(
+    pod: &Pod,
+    object: impl Fn() -> Value,
+    hooks: impl IntoIterator<Item = &'h EvictionHook>,
+    expression_budget: &ExpressionBudget,
+) -> bool {
+    let labels = pod.metadata.labels.as_ref().unwrap_or(&NO_LABELS);
+    hooks.into_iter().any(|hook| {
+        hook.metadata.namespace == pod.metadata.namespace
+            && waits(hook)
+            && Selection::of_pod(hook, labels).is_some()
+            && (hook.spec.when.is_empty()
+                || expression_budget.spend(hook, |conditions| applies(conditions, &object())) == Some(true))
+    })
 }
 
 #[cfg(test)]

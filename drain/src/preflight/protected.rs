@@ -2,18 +2,26 @@
 
 use super::facts::ClusterFacts;
 use super::interception::InterceptorIndex;
+use crate::busy::DoNotEvict;
 use crate::empty_dirs::{EmptyDirs, likely_content};
+use crate::hooks::ExpressionBudget;
 use crate::interceptors::ProtectionLift;
 use crate::local_data::VolumeContent;
 use crate::plan::{DrainRules, PodTreatment, Protection};
-use crate::pod_fields;
 use crate::pods::PodProfile;
+use crate::{pod_fields, wait_hooks};
 
 /// A pod that blocks a drain.
 #[derive(Debug, Clone)]
 pub struct ProtectedPod {
     /// The options that protect it.
     pub protections: Vec<Protection>,
+    /// Its node.
+    pub node: String,
+    /// Whether a `wait` hook applies to it.
+    pub has_wait_hook: bool,
+    /// Its do-not-evict annotation or label, if it runs to completion.
+    pub busy: Option<DoNotEvict>,
     /// Its workload as `NAMESPACE/KIND/NAME`, or else the pod as `NAMESPACE/NAME`.
     pub workload: String,
     /// Its undeclared emptyDir volumes.
@@ -29,6 +37,7 @@ pub struct ProtectedPod {
 pub fn protected_pods(facts: &ClusterFacts) -> Vec<ProtectedPod> {
     let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
     let (mut protected, interceptors) = (Vec::new(), InterceptorIndex::new(facts));
+    let expression_budget = ExpressionBudget::default();
     for packed in &facts.pods {
         let found = packed.unpack();
         let (pod, profile) = (&found.pod, PodProfile::of(&found.pod));
@@ -38,7 +47,11 @@ pub fn protected_pods(facts: &ClusterFacts) -> Vec<ProtectedPod> {
         let lift = interceptors.of(&found).lift;
         if lift != ProtectionLift::Lifted {
             let workload = pod_fields::workload(pod).unwrap_or_else(|| pod_fields::name(pod).to_owned());
+            let hooks = interceptors.hooks(pod);
             protected.push(ProtectedPod {
+                node: pod_fields::node(pod).to_owned(),
+                has_wait_hook: wait_hooks::any_applies(pod, || found.object(), hooks, &expression_budget),
+                busy: profile.busy,
                 protections: rules.protections(&profile).collect(),
                 workload: format!("{}/{workload}", pod_fields::namespace(pod)),
                 volumes: EmptyDirs::of(pod).undeclared,

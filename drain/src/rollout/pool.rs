@@ -96,7 +96,8 @@ impl MemberRank {
             is_worker: !member.node.is_some_and(is_control_plane),
             has_last_pod: postponed.last.contains(member.name),
             has_busy_pod: postponed.busy.contains(member.name),
-            has_blocked_pod: postponed.blocked.contains(member.name),
+            has_blocked_pod: postponed.blocked.contains(member.name)
+                || postponed.finishing.contains(member.name),
         }
     }
 }
@@ -237,7 +238,7 @@ impl<'a> RolloutPool<'a> {
     /// nodes come before workers, because a worker's version must not be newer than the control plane's.
     ///
     /// Among nodes that still tie, [`PostponedNodes`] come last. A node in `busy` or `last` also puts its zone behind the zones
-    /// with which it would tie.
+    /// with which it would tie. The nodes in `protected` follow all zones, and do not count for the order of their own.
     #[must_use]
     pub fn order(&self, own: &OwnNodes, postponed: &PostponedNodes) -> Vec<&RolloutMember<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
@@ -250,11 +251,14 @@ impl<'a> RolloutPool<'a> {
             has_last_pod: false,
             has_busy_pod: false,
         };
+        let mut protected = Vec::new();
         for member in self.members.iter().filter(|member| member.node.is_some()) {
             let (zone, waiting) = zones.entry(self.zone(member)).or_insert((untouched, Vec::new()));
             zone.has_no_active_node &= !member.is_active();
             zone.has_not_begun &= matches!(member.phase, Phase::Pending | Phase::Skipped);
-            if self.is_waiting(member) {
+            if self.is_waiting(member) && postponed.protected.contains(member.name) {
+                protected.push(member);
+            } else if self.is_waiting(member) {
                 zone.has_waiting_server |= own.servers.contains(member.name);
                 let rank = MemberRank::of(member, own, postponed, &windows);
                 zone.first_window = zone.first_window.min(rank.first_window);
@@ -272,6 +276,8 @@ impl<'a> RolloutPool<'a> {
             });
             order.extend(waiting.into_iter().map(|(_, member)| member));
         }
+        protected.sort_unstable_by_key(|member| member.name);
+        order.extend(protected);
         order
     }
 

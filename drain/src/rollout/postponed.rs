@@ -22,6 +22,11 @@ pub struct PostponedNodes {
     /// The nodes with a pod whose PDBs would reject its eviction even after a surge. They would stall the rollout, or occupy a
     /// slot of `maxUnavailable`.
     pub blocked: BTreeSet<String>,
+    /// The nodes with a pod that the drain may not evict, but that is expected to finish: it is busy, or a hook waits for it. They
+    /// rank like the blocked nodes.
+    pub finishing: BTreeSet<String>,
+    /// The nodes with any other pod that the drain may not evict. They do not start, so they come last, whatever their zone.
+    pub protected: BTreeSet<String>,
     /// The nodes with a busy pod, which may finish meanwhile. They come after the blocked nodes.
     pub busy: BTreeSet<String>,
     /// The nodes with a pod that a hook's `group.last` selects. They come after the busy nodes.

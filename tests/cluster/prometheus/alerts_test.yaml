@@ -206,6 +206,17 @@ tests:
     eval_time: 1h
     exp_samples:
     - {labels: '{alertname="DrydockRolloutBreakerTripped", rollout="repairs"}', value: 1}
+- name: a rollout that protected pods block raises an alert with their reason
+  interval: 1m
+  input_series:
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="a", state="Blocked", reason="UnmanagedPod"}', values: '1x40'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="b", state="Blocked", reason="EmptyDirPod"}', values: '1x40'}
+  promql_expr_test:
+  - expr: sum by (rollout, reason) (ALERTS{alertname="DrydockRolloutBlocked", alertstate="firing"})
+    eval_time: 31m
+    exp_samples:
+    - {labels: '{rollout="a", reason="UnmanagedPod"}', value: 1}
+    - {labels: '{rollout="b", reason="EmptyDirPod"}', value: 1}
 - name: a drain is stuck after an hour, although both controllers restart
   interval: 1m
   input_series:

@@ -14,6 +14,7 @@ use drydock_client::noderollout::{
 };
 use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
+use drydock_drain::plan::Protection;
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,
 };
@@ -300,7 +301,7 @@ impl RolloutAdviser<'_> {
             BlockedReason::ReadFailed => {
                 return vec![with_command("Check the controller and its permissions:", DOCTOR)];
             }
-            BlockedReason::Other(_) => return self.draining(),
+            BlockedReason::Other(word) => return self.by_pod(word),
             BlockedReason::Gate => return self.before_gates(),
             BlockedReason::OtherMaintenance => vec![with_command(
                 "The rollout does not start a node until the node's other maintenance has ended. See the maintenances:",
@@ -463,6 +464,25 @@ impl RolloutAdviser<'_> {
                 self.command("cancel"),
             ),
         ]
+    }
+
+    /// The advice for a reason that a pod gives, on a node that is being drained or that does not start because of the pod.
+    fn by_pod(&self, reason: &str) -> Vec<Advice> {
+        let mut protections = [Protection::Unmanaged, Protection::EmptyDir].into_iter();
+        let Some(protection) = protections.find(|one| one.reason().as_str() == reason) else {
+            return self.draining();
+        };
+        let mut advice = if self.progress.in_phase(Phase::Draining).next().is_some() {
+            self.draining()
+        } else {
+            let wait = text_only(
+                "The node stays in service, and starts once the pod is gone or no longer protected. Save the pod's data and \
+                 delete it, or ask its owner to. See docs/guides/drain-a-node.md#pods-and-data-that-would-be-lost.",
+            );
+            [wait].into_iter().chain(self.skip_next()).collect()
+        };
+        advice.extend(self.evict_protected(protection));
+        advice
     }
 
     fn draining(&self) -> Vec<Advice> {

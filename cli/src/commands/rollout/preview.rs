@@ -89,6 +89,14 @@ impl<'a> Preview<'a> {
                     .contains(member.name)
                     .then(|| "has a pod whose PDB allows no disruption".to_owned()),
                 postponed
+                    .protected
+                    .contains(member.name)
+                    .then(|| "does not start while it has a protected pod".to_owned()),
+                postponed
+                    .finishing
+                    .contains(member.name)
+                    .then(|| "has a protected pod that has to finish".to_owned()),
+                postponed
                     .busy
                     .contains(member.name)
                     .then(|| "has a busy pod".to_owned()),

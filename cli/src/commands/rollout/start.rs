@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::noderollout::USES_EXEC_ANNOTATION;
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
-use drydock_drain::preflight::ClusterFacts;
+use drydock_drain::preflight::{ClusterFacts, protected_pods};
 use drydock_drain::rollout::uses_exec;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};
@@ -54,7 +54,14 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
             session.dry_run.suffix()
         ))?;
     }
-    waits::warn(facts, &rollout.spec);
+    // Use the stored spec, since a repeated command need not give every option again.
+    let facts = facts.map(|mut facts| {
+        facts.spec = child_spec(&rollout.spec.template, "");
+        facts
+    });
+    if let Some(facts) = &facts {
+        waits::warn(facts, &rollout.spec);
+    }
     let preview = Preview::new(&rollout, &nodes);
     for warning in preview.warnings() {
         note(&printable(&warning));
@@ -75,8 +82,16 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         ));
     }
     if session.dry_run != DryRun::None {
-        let postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
-        let mut text = preview.render(&own_nodes(session).await, &postponed, session.cluster_time(clock));
+        let mut postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
+        let now = session.cluster_time(clock);
+        for pod in facts.iter().flat_map(protected_pods) {
+            if pod.has_wait_hook || pod.busy.is_some_and(|busy| busy.lasts(now)) {
+                postponed.finishing.insert(pod.node);
+            } else {
+                postponed.protected.insert(pod.node);
+            }
+        }
+        let mut text = preview.render(&own_nodes(session).await, &postponed, now);
         text += &Box::pin(gates::states(session, &rollout.spec)).await;
         if is_text {
             return print(&text);

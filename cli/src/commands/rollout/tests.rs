@@ -93,7 +93,7 @@ fn explained(rollout: &NodeRollout) -> RolloutExplanation {
 fn every_reason_has_advice_whose_commands_parse() {
     let mut all: Vec<NodeRollout> = BlockedReason::KNOWN
         .iter()
-        .chain(&["Budget", "MaintenanceRejected"])
+        .chain(&["Budget", "MaintenanceRejected", "UnmanagedPod"])
         .map(|reason| waiting(reason))
         .collect();
     all.push(rollout(&json!({
@@ -113,6 +113,27 @@ fn every_reason_has_advice_whose_commands_parse() {
         texts.push(text::explanation(&explained, now(), 120, Colour::Off));
     }
     golden::check("rollout/explain.txt", &texts.join("\n"));
+}
+
+#[test]
+fn a_wait_shows_a_protected_pod_and_the_advice_changes_the_template() {
+    for (reason, field) in [("UnmanagedPod", "unmanagedPods"), ("EmptyDirPod", "emptyDirPods")] {
+        let mut draining = waiting(reason);
+        draining.status.as_mut().unwrap().nodes =
+            vec![typed(entry("node-e", "Draining", reason, "")).unwrap()];
+        for rollout in [waiting(reason), draining] {
+            let RolloutExplanation { progress, advice, .. } = explained(&rollout);
+            assert_eq!(progress.state, RolloutState::Blocked);
+            let lines = text::changes(None, &progress, now());
+            assert!(
+                lines.contains(&format!("waits: {reason}: The controller's message.")),
+                "{lines:?}"
+            );
+            let patch = json!({"spec": {"template": {field: "Evict"}}}).to_string();
+            let mut commands = advice.iter().flat_map(|one| &one.command);
+            assert!(commands.any(|one| one.contains("noderollouts") && one.contains(&patch)));
+        }
+    }
 }
 
 #[test]

@@ -6,16 +6,13 @@ use std::time::Duration;
 use drydock_client::noderollout::{NodeRolloutSpec, Timeouts};
 use drydock_drain::long_waits::warnings;
 use drydock_drain::preflight::ClusterFacts;
-use drydock_machinery::rollout::child_spec;
 
 use crate::terminal::{note, printable};
 
-/// Prints the warnings. `spec` is the rollout's stored spec, since a repeated command need not give every option again.
-pub(super) fn warn(facts: Option<ClusterFacts>, spec: &NodeRolloutSpec) {
-    let Some(mut facts) = facts else { return };
-    facts.spec = child_spec(&spec.template, "");
+/// Prints the warnings.
+pub(super) fn warn(facts: &ClusterFacts, spec: &NodeRolloutSpec) {
     let seconds = spec.timeouts.drain_seconds.unwrap_or(Timeouts::DRAIN_SECONDS);
-    for warning in warnings(&facts, Duration::from_secs(seconds.unsigned_abs().into())) {
+    for warning in warnings(facts, Duration::from_secs(seconds.unsigned_abs().into())) {
         note(&printable(&format!("Warning: {warning}")));
     }
 }

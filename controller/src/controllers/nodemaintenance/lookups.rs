@@ -1,7 +1,7 @@
-//! Looks up what the planner of NodeMaintenances has to know about the interceptors of some pods.
+//! Looks up what the planners of NodeMaintenances and NodeRollouts have to know about the interceptors of some pods.
 //!
 //! Matching an EvictionInterceptor ("rule") or an EvictionHook ("hook") may need the full pod from kube-apiserver, and the
-//! planner is pure. So the lookups run between observing and planning in each *round* (one reconciliation), and their answers are
+//! planners are pure. So the lookups run between observing and planning in each *round* (one reconciliation), and their answers are
 //! cached for a while.
 
 use std::collections::HashMap;
@@ -89,9 +89,18 @@ impl From<bool> for Reply {
     }
 }
 
+/// What the interceptors of a protected pod mean for a drain that has not begun. The default stands for an unknown answer too.
+#[derive(Debug, Clone, Default)]
+pub struct PodInterception {
+    /// Whether one of them lifts the protection.
+    pub lift: ProtectionLift,
+    /// Whether a hook with `spec.wait` applies to the pod.
+    pub has_wait_hook: bool,
+}
+
 /// Runs the lookups, and caches their answers.
 #[derive(Debug)]
-pub(super) struct InterceptorLookups {
+pub struct InterceptorLookups {
     context: Arc<Context>,
     orders: Arc<InterceptorOrderer>,
     rules: Arc<InterceptorRuleCache>,
@@ -101,7 +110,8 @@ pub(super) struct InterceptorLookups {
 }
 
 impl InterceptorLookups {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    /// Lookups that share the caches of this process.
+    pub fn new(registry: &mut Registry) -> Self {
         Self {
             context: Arc::clone(&registry.context),
             orders: registry.shared(),
@@ -111,24 +121,74 @@ impl InterceptorLookups {
         }
     }
 
-    /// Answers each `Question` that can change what a drain does with a pod, and writes the answers into the pods of `state`.
-    /// Returns the time at which the next lookup is due.
-    pub(super) async fn resolve(&self, state: &mut ClusterState, now: Timestamp) -> Option<Timestamp> {
-        let queries = self.queries(state);
-        let mut due = queries.clone();
+    /// Lookups that share nothing but the context.
+    #[cfg(test)]
+    pub fn of_context(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            orders: Arc::default(),
+            rules: Arc::default(),
+            allowed: AllowedNames::default(),
+            answers: Mutex::default(),
+        }
+    }
+
+    /// Looks up the answers that are missing or have expired, and forgets old ones.
+    async fn refresh(&self, queries: &[Query], now: Timestamp) {
+        let mut due = queries.to_vec();
         due.retain(|query| self.expiry(query).is_none_or(|expiry| expiry <= now));
         let lookups =
             stream::iter(due).for_each_concurrent(CONCURRENT_LOOKUPS, |query| Box::pin(self.ask(query, now)));
         if tokio::time::timeout(TIME_LIMIT, lookups).await.is_err() {
             tracing::debug!("not all interceptors of pods were looked up in this round");
         }
+        lock(&self.answers).retain(|_, answer| after(answer.looked_up_at, Some(KEPT_SECONDS)) > Some(now));
+    }
+
+    /// What the interceptors of these protected pods mean for a drain, by the pod's UID.
+    pub async fn of_protected(
+        &self,
+        pods: Vec<Arc<Pod>>,
+        now: Timestamp,
+    ) -> HashMap<String, PodInterception> {
+        let mut queries = Vec::new();
+        for (index, pod) in pods.iter().enumerate() {
+            queries.extend(
+                [Question::LiftsProtection, Question::WaitHook].map(|question| Query {
+                    question,
+                    index,
+                    pod: Arc::clone(pod),
+                }),
+            );
+        }
+        self.refresh(&queries, now).await;
+        let answers = lock(&self.answers);
+        let of_pod = |pod: &Arc<Pod>| {
+            let reply = |question| answers.get(&(pod.uid().to_owned(), question))?.reply.clone();
+            let interception = PodInterception {
+                lift: match reply(Question::LiftsProtection) {
+                    Some(Reply::Yes) => ProtectionLift::Lifted,
+                    Some(Reply::No(Some(why))) => ProtectionLift::Incomplete(why),
+                    Some(Reply::No(None)) | None => ProtectionLift::None,
+                },
+                has_wait_hook: reply(Question::WaitHook) == Some(Reply::Yes),
+            };
+            (pod.uid().to_owned(), interception)
+        };
+        pods.iter().map(of_pod).collect()
+    }
+
+    /// Answers each `Question` that can change what a drain does with a pod, and writes the answers into the pods of `state`.
+    /// Returns the time at which the next lookup is due.
+    pub(super) async fn resolve(&self, state: &mut ClusterState, now: Timestamp) -> Option<Timestamp> {
+        let queries = self.queries(state);
+        self.refresh(&queries, now).await;
         let soon = after(now, Some(1));
         let next = queries
             .iter()
             .filter_map(|query| self.expiry(query).max(soon))
             .min();
-        let mut answers = lock(&self.answers);
-        answers.retain(|_, answer| after(answer.looked_up_at, Some(KEPT_SECONDS)) > Some(now));
+        let answers = lock(&self.answers);
         for query in queries {
             // Without an answer, as after a restart, leave things as they are. A drain requests such a pod's eviction only after
             // a yes, so an active request stands for that answer. A no would withdraw the request.

@@ -11,7 +11,7 @@ mod components;
 mod confirm;
 pub mod debounce;
 pub mod index;
-mod lookups;
+pub mod lookups;
 pub mod metrics;
 pub mod model;
 mod node_conditions;

@@ -47,6 +47,7 @@ use self::surges::SurgePredictor;
 use self::workloads::WorkloadPodCounts;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::ClusterIndex;
+use crate::controllers::nodemaintenance::lookups::InterceptorLookups;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodLookup;
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
@@ -76,6 +77,7 @@ pub struct Controller {
     surges: Arc<SurgePredictor>,
     own_pods: OwnPodLookup,
     cluster_gates: ClusterGates,
+    lookups: InterceptorLookups,
     changes: Arc<Mutex<Changes>>,
     memory: Mutex<Memory>,
 }
@@ -212,6 +214,7 @@ impl Controller {
         Reader {
             context: &self.context,
             cluster_gates: &self.cluster_gates,
+            lookups: &self.lookups,
             now,
             rollouts,
             gates: Arc::clone(&memory.gates),

@@ -30,9 +30,10 @@ use super::workloads::{WorkloadKey, WorkloadPodCounts};
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
+use crate::controllers::nodemaintenance::lookups::PodInterception;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::runtime::events::EventContent;
-use crate::runtime::informer::Store;
+use crate::runtime::informer::{ObjectKey, Store};
 
 /// The rollouts and the cached cluster state that a round plans with. `rollouts`, `nodes` and `maintenances` are copies from the
 /// start of the round. The stores, `pods` and `workloads` keep following the watches during the round.
@@ -173,6 +174,13 @@ pub enum Read {
     },
     /// Whether the gates of this set are open.
     Gates(GateSet),
+    /// The interceptors of the protected pods on a rollout's waiting nodes.
+    Interceptors {
+        /// The UID of the rollout.
+        rollout: String,
+        /// The namespaces and names of the pods.
+        pods: Vec<ObjectKey>,
+    },
 }
 
 /// The results of [`Read`]s in this round. A failed read normally has no entry. Some fields store certain failures, as their
@@ -208,6 +216,8 @@ pub struct LiveReads {
     pub pod_rejections: HashMap<String, Option<String>>,
     /// For each set of gates, the first closed gate; `None` if all are open. A gate that cannot be evaluated counts as closed.
     pub gates: HashMap<GateSet, Option<Explanation>>,
+    /// By the UID of a rollout and then of a protected pod: what the pod's interceptors mean for its drain.
+    pub interceptors: HashMap<String, HashMap<String, PodInterception>>,
     /// The details of each node, by name. Unlike the other results, these are kept across rounds.
     pub details: HashMap<String, NodeDetails>,
     /// By the name of a maintenance or Job: why the server rejected its creation in the last round.

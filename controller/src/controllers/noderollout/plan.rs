@@ -41,6 +41,7 @@ mod limits;
 mod node_metadata;
 mod orphans;
 mod pass;
+mod protected;
 mod queue;
 mod quorum;
 mod record;

@@ -29,6 +29,7 @@ use super::workloads::WorkloadKey;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::jobs::{self, JobTemplateError, describe};
+use crate::controllers::nodemaintenance::lookups::InterceptorLookups;
 use crate::runtime::api::{Clients, Error, call, for_each_listed};
 use crate::runtime::informer::Store;
 
@@ -44,6 +45,7 @@ pub(super) struct Reader<'a> {
     pub(super) gates: Arc<CompiledGates>,
     pub(super) evaluator: Arc<TriggerEvaluator>,
     pub(super) cluster_gates: &'a ClusterGates,
+    pub(super) lookups: &'a InterceptorLookups,
     pub(super) now: Timestamp,
 }
 
@@ -83,6 +85,7 @@ impl Reader<'_> {
                     live.pods.extend(found.pods);
                     live.pod_rejections.extend(found.pod_rejections);
                     live.gates.extend(found.gates);
+                    live.interceptors.extend(found.interceptors);
                     live.unready_nodes = found.unready_nodes.or(live.unready_nodes.take());
                     live.other_maintenances = found.other_maintenances.or(live.other_maintenances.take());
                     live.cordoned = found.cordoned.or(live.cordoned.take());
@@ -153,6 +156,14 @@ impl Reader<'_> {
             Read::PodRejection { namespace, job } => {
                 let message = Box::pin(jobs::pod_rejection(host, &namespace, &job)).await;
                 found.pod_rejections.insert(job, message);
+            }
+            Read::Interceptors { rollout, pods } => {
+                let cache = &self.context.stores.pods;
+                let pods = pods
+                    .iter()
+                    .filter_map(|(namespace, name)| cache.get(namespace, name));
+                let lookup = Box::pin(self.lookups.of_protected(pods.collect(), self.now));
+                found.interceptors.insert(rollout, lookup.await);
             }
             Read::Gates(set) => {
                 if let Some(rollout) = self.rollout(&set.rollout) {

@@ -11,6 +11,7 @@ use super::Controller;
 use super::gates::{ClusterGates, PrometheusSource, PrometheusSources};
 use super::handlers::add_handlers;
 use super::metrics::{RolloutInfoGauges, RolloutMetrics, counts};
+use crate::controllers::nodemaintenance::lookups::InterceptorLookups;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodLookup;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 
@@ -134,6 +135,7 @@ impl Register for Flags {
             // The nodemaintenance controller keeps this index up to date.
             pods: registry.shared(),
             surges: registry.shared(),
+            lookups: InterceptorLookups::new(registry),
             memory: std::sync::Mutex::default(),
             cluster_gates: ClusterGates::new(self.sources().unwrap_or_default()),
             rollouts,

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::Plugin;
 use crate::fixture::{
-    Build as _, Cluster, POOL, Scope, TIMEOUT, is_terminating, name, node, node_selector, object, path_of,
-    pod, request_of, texts, workload,
+    Build as _, Cluster, POOL, Scope, TIMEOUT, is_blocked_by, is_cordoned, is_terminating, name, node,
+    node_selector, object, path_of, pod, request_of, texts, workload,
 };
 
 fn with_empty_dir(object: Value, path: &str) -> Value {
@@ -174,9 +174,26 @@ async fn a_rollout_blocks_until_its_template_changes() -> Result<()> {
             .as_str()
             .map(str::to_owned)
     };
-    let started = scope.until(&rollout, |it| child(it).is_some()).await?;
-    let maintenance = scope.path("NodeMaintenance", &child(&started).unwrap_or_default());
-    holds(&scope, &maintenance, &["bare", "ci", "db-0"], &pods).await?;
+    let start = format!("rollout start -l {POOL}={name} --name {name} --until drained");
+    let blocked = scope
+        .until(&rollout, |it| is_blocked_by(it, "UnmanagedPod"))
+        .await?;
+    let node = scope.get(&scope.path("Node", name)).await?;
+    ensure!(child(&blocked).is_none() && !is_cordoned(&node), "{blocked}");
+    plugin
+        .prints(
+            &format!("{start} --dry-run"),
+            0,
+            "does not start while it has a protected pod",
+        )
+        .await?;
+    plugin
+        .prints(
+            &format!("{start} --wait --timeout 2s"),
+            6,
+            &format!("because of pod {name}/bare"),
+        )
+        .await?;
 
     scope
         .patch(
@@ -184,8 +201,16 @@ async fn a_rollout_blocks_until_its_template_changes() -> Result<()> {
             json!({"spec": {"template": {"unmanagedPods": "Evict"}}}),
         )
         .await?;
+    scope
+        .until(&rollout, |it| is_blocked_by(it, "EmptyDirPod"))
+        .await?;
+
+    // This hook does not lift the protection, but says that the pod is expected to finish.
+    let wait = json!({"podSelector": {"matchLabels": {"app": "db"}}, "timeoutSeconds": 600, "wait": {"until": "true"}});
+    scope.create(object("EvictionHook", "db").spec(wait)).await?;
+    let started = scope.until(&rollout, |it| child(it).is_some()).await?;
+    let maintenance = scope.path("NodeMaintenance", &child(&started).unwrap_or_default());
     holds(&scope, &maintenance, &["ci", "db-0"], &pods).await?;
-    let start = format!("rollout start -l {POOL}={name} --name {name} --until drained");
     plugin
         .ends(&format!("{start} --emptydir-pods=evict --wait --timeout 1s"), 6)
         .await?;

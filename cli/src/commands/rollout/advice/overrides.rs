@@ -1,10 +1,11 @@
-//! Advice on overriding a NodeRollout's safeguards: its time windows, circuit breaker, `maxUnavailable` and gates (checks that
-//! must pass).
+//! Advice on overriding a NodeRollout's safeguards: its time windows, circuit breaker, `maxUnavailable`, gates (checks that must
+//! pass) and its protection of pods.
 //!
 //! The advice names the harmless option first, such as waiting. It then offers the override, and says what that risks.
 
 use drydock_client::noderollout::{Gate, Phase};
 use drydock_drain::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
+use drydock_drain::plan::Protection;
 use drydock_machinery::rollout::max_unavailable;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
@@ -106,6 +107,13 @@ impl RolloutAdviser<'_> {
             closed.name
         );
         self.patch(&text, &json!({"gates": kept}))
+    }
+
+    pub(super) fn evict_protected(&self, protection: Protection) -> Vec<Advice> {
+        self.patch(
+            "Or change the rollout's template to evict all such pods, on every node. Their data is then lost for good:",
+            &json!({"template": {protection.field(): "Evict"}}),
+        )
     }
 
     fn patch(&self, text: &str, change: &Value) -> Vec<Advice> {

@@ -24,6 +24,7 @@ use kube::ResourceExt;
 
 use super::limits::{Limits, StartObstacle};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
+use super::protected::{self, ProtectedNodes};
 use super::queue::Queue;
 use super::quorum::QuorumChecks;
 use super::record::recorded_bytes;
@@ -106,13 +107,20 @@ pub(super) fn admit<'a>(
             && (member.entry.is_some() || !is_stopped)
             && trigger::is_due(pass, rollout, member)
     };
-    if !pool.members.iter().any(may_start) {
+    let due = pool.members.iter().filter(|member| may_start(member));
+    let due: Vec<&str> = due.map(|member| member.name).collect();
+    if due.is_empty() {
         let failure =
             (!failed.is_empty()).then(|| (BlockedReason::NodeFailed, describe_failures(&failed).into()));
         return blocked(failure);
     }
     if let Err(obstacle) = check_schedule(rollout, pass.now) {
-        return blocked(Some(obstacle));
+        // A closed window must not hide that the next one will start no node. An alert would miss that if the windows are short.
+        let protected = match obstacle.0 {
+            BlockedReason::Window => ProtectedNodes::of(pass, pool)?.obstacle(rollout, &due),
+            _ => None,
+        };
+        return blocked(protected.or(Some(obstacle)));
     }
     let active: Vec<_> = pool.members.iter().filter(|member| member.is_active()).collect();
     if active.len() >= pool.limit() {
@@ -133,9 +141,14 @@ pub(super) fn admit<'a>(
     {
         return blocked(None);
     }
-    let postponed = pass.index.postponed(rollout);
+    let protected = ProtectedNodes::of(pass, pool)?;
+    if let Some(obstacle) = protected.obstacle(rollout, &due) {
+        return blocked(Some(obstacle));
+    }
+    let mut postponed = pass.index.postponed(rollout);
+    protected.postpone(&mut postponed);
     let mut waiting = pool.order(&pass.index.own, &postponed);
-    waiting.retain(|member| may_start(member));
+    waiting.retain(|member| may_start(member) && !postponed.protected.contains(member.name));
     // With a `topologyKey`, nodes are processed one zone at a time. If the Nodes of all active members are deleted, the current
     // zone is unknown, so start no node.
     let known = active.iter().find(|member| member.node.is_some());
@@ -370,10 +383,10 @@ fn can_reboot(pass: &PlannerPass<'_>, node: &Node) -> bool {
 }
 
 /// Builds the status entry for a member that starts. Returns `NeedsRead` until live reads confirm what the caches say.
-fn start(
-    pass: &PlannerPass<'_>,
+fn start<'a>(
+    pass: &PlannerPass<'a>,
     limits: &Limits<'_>,
-    pool: &RolloutPool<'_>,
+    pool: &RolloutPool<'a>,
     member: &RolloutMember<'_>,
     cached: &Node,
 ) -> Result<RolloutNode, NeedsRead> {
@@ -381,6 +394,7 @@ fn start(
     let node = pass.node(member.name);
     let confirmed = confirm::availability(pass).and(confirm::pods(pass, member.name));
     let node = confirmed.and(node)?.ok_or(NeedsRead)?;
+    protected::confirm(pass, pool, member.name)?;
     let is_same = uid_of(node) == uid_of(cached)
         && node.labels() == cached.labels()
         && !RolloutNodeMetadata::is_done(node, uid_of(rollout))

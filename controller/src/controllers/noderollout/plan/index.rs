@@ -6,15 +6,18 @@ use std::sync::{Arc, OnceLock};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
+use drydock_drain::plan::{DrainRules, PodTreatment, Protection};
 use drydock_drain::pods;
 use drydock_drain::rollout::{
     LastPods, NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_complete, waits_for_busy_pods,
 };
+use drydock_machinery::rollout::child_spec;
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
 use kube::ResourceExt;
 
 use super::budgets::{Budgets, is_stateful};
 use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::observe::pod_properties;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::Cluster;
@@ -60,6 +63,9 @@ struct NodeName<'a>(&'a str);
 /// The cached maintenances of one rollout.
 type Children<'a> = HashMap<NodeName<'a>, Vec<&'a NodeMaintenance>>;
 
+/// A cached pod, and the option that forbids its eviction.
+pub(super) type ProtectedPod = (Arc<Pod>, Protection);
+
 /// The caches, indexed.
 #[derive(Debug)]
 pub(super) struct Index<'a> {
@@ -72,6 +78,7 @@ pub(super) struct Index<'a> {
     pub(super) own: OwnNodes,
     exact_own: OnceLock<OwnNodes>,
     budgets: OnceLock<Budgets>,
+    protected: HashMap<RolloutUid<'a>, OnceLock<Vec<ProtectedPod>>>,
     /// Drydock's own StatefulSets that have several pods: its etcd.
     pub(super) own_stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
@@ -106,6 +113,10 @@ impl<'a> Index<'a> {
             own: own_nodes(cluster.own, &[]),
             exact_own: OnceLock::new(),
             budgets: OnceLock::new(),
+            protected: rollouts
+                .iter()
+                .map(|one| (RolloutUid(uid_of(*one)), OnceLock::new()))
+                .collect(),
             own_stores: replicated_stores(cluster.own),
             nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
             children,
@@ -153,6 +164,20 @@ impl<'a> Index<'a> {
     pub(super) fn budgets(&self) -> &Budgets {
         self.budgets
             .get_or_init(|| Budgets::of(self.cluster, &self.pools))
+    }
+
+    /// The pods on the rollout's waiting nodes that its template protects, unless an interceptor lifts that protection. Finding
+    /// them visits all pods of those nodes, so that is put off until the first use.
+    pub(super) fn protected_pods(&self, pool: &RolloutPool<'a>) -> &[ProtectedPod] {
+        let find = || {
+            let rules = drain_rules(pool.rollout);
+            let waiting = pool.members.iter().filter(|member| pool.is_waiting(member));
+            let pods = waiting.flat_map(|member| self.pods_on(member.name));
+            pods.filter_map(|pod| protection(&rules, &pod).map(|protection| (pod, protection)))
+                .collect()
+        };
+        let found = self.protected.get(&RolloutUid(uid_of(pool.rollout)));
+        found.map_or(&[], |found| found.get_or_init(find))
     }
 
     /// The nodes that the rollout should process after the others.
@@ -209,6 +234,19 @@ impl<'a> Index<'a> {
             .exact_own
             .get_or_init(|| own_nodes(inventory, &self.cluster.nodes));
         exact.pinned.get(node).cloned()
+    }
+}
+
+/// The rules of the rollout's drains.
+pub(super) fn drain_rules(rollout: &NodeRollout) -> DrainRules {
+    DrainRules::of(&child_spec(&rollout.spec.template, ""))
+}
+
+/// Why the pod would block a drain with these rules, unless an interceptor lifts its protection.
+pub(super) fn protection(rules: &DrainRules, pod: &Pod) -> Option<Protection> {
+    match rules.treat(&pod_properties(pod).profile()) {
+        PodTreatment::Block(_, protection) => Some(protection),
+        PodTreatment::Evict(_) | PodTreatment::Stay(_) => None,
     }
 }
 

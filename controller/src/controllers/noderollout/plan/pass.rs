@@ -5,7 +5,7 @@
 //! *round*.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{Cause, GateTime, NodeRollout};
@@ -15,12 +15,14 @@ use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 
-use super::index::Index;
+use super::index::{Index, ProtectedPod};
 use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::lookups::PodInterception;
 use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
 use crate::controllers::noderollout::job_pods::JobScope;
 use crate::controllers::noderollout::model::{Explanation, GateSet, LiveReads, NodeDetails, PodScope, Read};
 use crate::controllers::noderollout::workloads::WorkloadKey;
+use crate::runtime::informer::key_of;
 
 /// How often an unusable Job template is read again, in seconds.
 const TEMPLATE_POLL: i32 = 5;
@@ -199,6 +201,20 @@ impl<'a> PlannerPass<'a> {
     pub(super) fn pods(&self, scope: &PodScope) -> Result<&'a [Pod], NeedsRead> {
         self.require(self.live.pods.get(scope).map(Vec::as_slice), || {
             Read::Pods(scope.clone())
+        })
+    }
+
+    /// What the interceptors of the rollout's protected pods mean for their drains, by the pod's UID.
+    pub(super) fn interceptors(
+        &self,
+        rollout: &NodeRollout,
+        pods: &[ProtectedPod],
+    ) -> Result<&'a HashMap<String, PodInterception>, NeedsRead> {
+        self.require(self.live.interceptors.get(uid_of(rollout)), || {
+            Read::Interceptors {
+                rollout: uid_of(rollout).to_owned(),
+                pods: pods.iter().map(|(pod, _)| key_of(&**pod)).collect(),
+            }
         })
     }
 

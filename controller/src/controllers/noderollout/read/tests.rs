@@ -17,6 +17,7 @@ async fn read(read: Read, response: (u16, Value)) -> (LiveReads, ReceivedRequest
         gates: Arc::default(),
         evaluator: Arc::default(),
         cluster_gates: &ClusterGates::new(PrometheusSources::default()),
+        lookups: &InterceptorLookups::of_context(Arc::clone(&context)),
         now: Timestamp::UNIX_EPOCH,
     };
     let mut live = LiveReads::default();

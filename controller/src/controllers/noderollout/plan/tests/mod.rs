@@ -8,6 +8,7 @@ mod interventions;
 mod lagging;
 mod pods;
 mod postponed;
+mod protected;
 mod quorum;
 mod record;
 mod reinstall;

@@ -10,7 +10,8 @@ use crate::fixtures::typed;
 fn with_busy_pod(spec: &Value) -> World {
     let mut world = World::new(3, spec);
     world.put_object(&json!({
-        "metadata": {"name": "ci", "uid": "ci", "annotations": {DO_NOT_DISRUPT: "true"}},
+        "metadata": {"name": "ci", "uid": "ci", "annotations": {DO_NOT_DISRUPT: "true"},
+            "ownerReferences": [{"kind": "Job", "name": "ci", "controller": true}]},
         "spec": {"nodeName": "n1", "restartPolicy": "Never"},
     }));
     world
@@ -40,7 +41,8 @@ fn the_node_of_a_last_pod_is_taken_last() {
     ] {
         let name = format!("{namespace}-{app}");
         world.put_object(&json!({
-            "metadata": {"name": name, "uid": name, "namespace": namespace, "labels": {"app": app, "role": "primary"}},
+            "metadata": {"name": name, "uid": name, "namespace": namespace, "labels": {"app": app, "role": "primary"},
+                "ownerReferences": [{"kind": "Job", "name": app, "controller": true}]},
             "spec": {"nodeName": node},
         }));
     }

@@ -26,6 +26,7 @@ use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
+use crate::controllers::nodemaintenance::lookups::PodInterception;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::controllers::noderollout::children::{
     drained_since, has_finalizer, is_ended, name_of, node_of, rollout_of, uid_of,
@@ -58,6 +59,8 @@ pub(super) struct World {
     pub(super) cached_maintenances: Option<Objects<NodeMaintenance>>,
     pub(super) pods: Objects<Pod>,
     pub(super) hooks: Vec<EvictionHook>,
+    /// What the lookups of interceptors find, by the pod's UID.
+    pub(super) interceptors: HashMap<String, PodInterception>,
     pub(super) budgets: Vec<PodDisruptionBudget>,
     pub(super) surges: SurgePredictor,
     /// The changes that the watch of pods has not delivered, while it is paused.
@@ -408,6 +411,9 @@ impl World {
             Read::Pods(scope) => drop(live.pods.insert(scope.clone(), self.list_pods(&scope))),
             Read::PodRejection { job, .. } => {
                 live.pod_rejections.insert(job, self.pod_rejection.clone());
+            }
+            Read::Interceptors { rollout, .. } => {
+                drop(live.interceptors.insert(rollout, self.interceptors.clone()))
             }
             Read::Gates(set) => drop(live.gates.insert(set, self.closed_gate.clone())),
         }
