@@ -9,11 +9,13 @@
 //! | [`plot`] | a scene, the program that drains it with the calls in [`moves`], and one change in mid-drain |
 //! | [`twins`] | a plot that runs twice, with Drydock and without, to compare the two |
 //! | [`story`] | a scene and a list of timed *acts*, such as drains, failed probes and faults of the controller, judged by rules |
+//! | [`fragile`] | a pod that lacks a controller or has an emptyDir |
 //! | to serve | of a pod: to be ready and not terminating |
 
 pub(crate) mod application;
 pub(crate) mod downtime;
 pub(crate) mod findings;
+pub(crate) mod fragile;
 pub(crate) mod history;
 pub(crate) mod moves;
 pub(crate) mod play;

@@ -150,7 +150,7 @@ pub(crate) async fn mark(trial: &Trial<'_>, drainer: Drainer, nodes: &[String]) 
     match drainer {
         Drainer::Drydock { .. } => {
             let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-            let options = json!({"busyPodTimeoutSeconds": 5});
+            let options = json!({"busyPodTimeoutSeconds": 5, "unmanagedPods": null});
             return trial
                 .apply(maintenance(&trial.scope.name, &nodes).spec(options))
                 .await;

@@ -1,7 +1,7 @@
 //! Stories in which nobody has asked for Drydock's protection: no workload opts in, and there is no hook.
 //!
-//! The bridge must then leave every eviction alone. Only the attempts matter for that, so the story of a seed loses its long waits
-//! and its clean-up, and most seeds get an outage.
+//! The bridge must then leave every eviction alone. Only the attempts matter for that, so the story of a seed loses its long waits,
+//! its fragile pods and its clean-up, and most seeds get an outage.
 
 use std::time::Duration;
 
@@ -34,7 +34,9 @@ impl Story {
 
     pub(super) fn draw_defaults(seed: u64) -> Self {
         let mut story = Self::draw(seed).without_opt_ins();
-        story.acts.retain(|(_, act)| !act.is_outage());
+        story
+            .acts
+            .retain(|(_, act)| !act.is_outage() && !matches!(act, Act::Fragile { .. }));
         story.shorten();
         story.add_outage(&mut Rng::with_seed(seed.rotate_left(32)));
         story

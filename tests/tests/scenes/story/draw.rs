@@ -5,6 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::{Act, Calls, Drain, Ending, Fault, Story};
+use crate::scenes::fragile::Fragile;
 use crate::scenes::plot::{Change, Drainer, Notice, Plot, SURGING, draw_app};
 use crate::scenes::scene::{
     Action, App, Budget, DEFAULT_PRIORITY, Disruption, Hook, Kind, Outcome, Place, Room, Scene, Tie, one_in,
@@ -19,6 +20,9 @@ pub(super) const RESOURCES: [&str; 6] = [
     "evictionhooks",
     "replicasets",
 ];
+
+/// Sets the draws of fragile pods apart from the others of a seed, which so do not depend on them.
+const FRAGILE_STREAM: u64 = 0x6672_6167_696c_6500;
 
 /// What keeps replacements from starting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -147,6 +151,7 @@ impl Story {
         author.trouble_control_plane();
         author.add_database();
         author.loosen_quota();
+        author.add_fragile_pods(&mut Rng::with_seed(seed ^ FRAGILE_STREAM));
         author.acts.sort_by_key(|(at, _)| *at);
         Self {
             scene: author.scene,
@@ -240,6 +245,41 @@ impl Author {
             app.tie = self.random.bool().then_some(Tie::NeedsDatabaseToStart);
         }
         self.scene.apps.push(App::database(place));
+    }
+
+    /// Half of the maintenances meet fragile pods, which are there before them or come in their first seconds.
+    fn add_fragile_pods(&mut self, random: &mut Rng) {
+        // A hook for all pods would change what the rules expect of an app without one.
+        let all_have_hooks = self.scene.apps.iter().all(|app| !app.hooks.is_empty());
+        let mut added = Vec::new();
+        for (at, act) in &self.acts {
+            let Act::Drain(
+                drain @ Drain {
+                    by: Drainer::Drydock { .. },
+                    ..
+                },
+            ) = act
+            else {
+                continue;
+            };
+            for _ in 0..pick(random, &[(3, 0), (2, 1), (1, 2)]) {
+                let mut pod = Fragile::draw(random);
+                if let Some(backup) = &mut pod.backup {
+                    backup.selects_all &= all_have_hooks;
+                }
+                let fragile = Act::Fragile {
+                    node: any(random, &drain.nodes),
+                    pod,
+                    seconds: any(random, &[12, 25, 70]),
+                    ends_with_consent: random.bool(),
+                };
+                added.push((
+                    (at + pick(random, &[(4, 0), (1, 2), (1, 8)])).saturating_sub(2),
+                    fragile,
+                ));
+            }
+        }
+        self.acts.extend(added);
     }
 
     fn loosen_quota(&mut self) {

@@ -32,6 +32,8 @@ pub(super) struct Facts {
     pub(super) passed_in_service: BTreeSet<String>,
     /// The names of the tasks' pods, and whether a hook protects them.
     pub(super) tasks: BTreeMap<String, bool>,
+    /// How many fragile pods have been started.
+    pub(super) fragile_pods: usize,
     pub(super) scales: Vec<(&'static str, Instant, usize)>,
     /// When each app was deployed.
     pub(super) deploys: BTreeMap<&'static str, Vec<Instant>>,

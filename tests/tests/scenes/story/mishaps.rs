@@ -1,4 +1,4 @@
-//! What happens to pods besides the drains: probes fail, replacements crash, machines reboot, and tasks run to their end.
+//! What happens to pods besides the drains: probes fail, replacements crash, machines reboot, and tasks and fragile pods come and go.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fixture::{Build as _, is_terminating, name, now, object, path_of, pod};
 use crate::scenes::application::readiness;
+use crate::scenes::fragile::Fragile;
 use crate::scenes::history::uid;
 use crate::scenes::scene::SIMULATED;
 use crate::scenes::setup::containers;
@@ -19,6 +20,8 @@ use crate::scenes::twins::change::patch_pod;
 /// How long a crash waits for a new pod.
 const AMBUSH: Duration = Duration::from_mins(2);
 const REBOOT_SECONDS: u64 = 40;
+/// How long an owner leaves a fragile pod to the drains after annotating it. That is longer than Drydock may take to react.
+const AFTER_CONSENT: Duration = Duration::from_secs(45);
 /// Shorter than the longest task.
 pub(super) const TASK_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -81,6 +84,45 @@ pub(super) async fn reboot(trial: &Trial<'_>, nodes: &[String]) -> Result<()> {
     set_ready(trial, nodes, "True").await
 }
 
+fn has_node(trial: &Trial<'_>, node: &str) -> bool {
+    let state = trial.history.present();
+    state.all("Node").iter().any(|one| name(one) == node)
+}
+
+async fn create_within_quota(trial: &Trial<'_>, pod: Value) -> Result<Option<Value>> {
+    match trial.scope.create(pod).await {
+        Err(error) if error.to_string().contains("exceeded quota") => Ok(None),
+        created => created.map(Some),
+    }
+}
+
+pub(super) async fn run_fragile(
+    trial: &Trial<'_>,
+    (name, fragile): (&str, &Fragile),
+    node: usize,
+    seconds: u64,
+    ends_with_consent: bool,
+) -> Result<()> {
+    let node = trial.node_name(node);
+    if !has_node(trial, &node) {
+        return Ok(());
+    }
+    if let Some(hook) = fragile.hook(name) {
+        trial.apply(hook).await?;
+    }
+    let pod = fragile.pod(name).label(SIMULATED, "yes").on(&node);
+    let Some(pod) = create_within_quota(trial, pod).await? else {
+        return Ok(());
+    };
+    sleep(Duration::from_secs(seconds)).await;
+    if ends_with_consent && trial.history.present().get(uid(&pod)).is_some() {
+        trial.history.note(name, format!("== The owner gives up {name}"));
+        patch_pod(trial, &pod, "", fragile.consent()).await?;
+        sleep(AFTER_CONSENT).await;
+    }
+    trial.scope.caller.delete(&path_of(&pod)).await.map(drop)
+}
+
 /// Its owner is of a kind that the cluster does not know, so no garbage collector removes it.
 pub(super) async fn run_task(
     trial: &Trial<'_>,
@@ -90,13 +132,7 @@ pub(super) async fn run_task(
     has_hook: bool,
 ) -> Result<()> {
     let (scope, node) = (&trial.scope, trial.node_name(node));
-    if !trial
-        .history
-        .present()
-        .all("Node")
-        .iter()
-        .any(|one| name(one) == node)
-    {
+    if !has_node(trial, &node) {
         return Ok(());
     }
     if has_hook {
@@ -114,9 +150,8 @@ pub(super) async fn run_task(
         .label(SIMULATED, "yes")
         .pod_spec(spec)
         .on(&node);
-    let pod = match scope.create(pod).await {
-        Err(error) if error.to_string().contains("exceeded quota") => return Ok(()),
-        created => created?,
+    let Some(pod) = create_within_quota(trial, pod).await? else {
+        return Ok(());
     };
     sleep(Duration::from_secs(seconds)).await;
     if trial

@@ -24,6 +24,7 @@ pub(crate) use self::named::NAMED;
 pub(crate) use self::rule::Rule;
 pub(crate) use self::telling::tell;
 use super::plot::Drainer;
+use crate::scenes::fragile::Fragile;
 use crate::scenes::scene::Scene;
 
 #[derive(Debug, Clone)]
@@ -68,6 +69,13 @@ enum Act {
         node: usize,
         seconds: u64,
         has_hook: bool,
+    },
+    /// A fragile pod runs for a while. Then its owner deletes it, or first annotates it and lets a drain have it.
+    Fragile {
+        node: usize,
+        pod: Fragile,
+        seconds: u64,
+        ends_with_consent: bool,
     },
     /// Somebody evicts a pod of the app, once: one on this node, if there is one.
     Evict {

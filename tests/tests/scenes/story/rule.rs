@@ -24,6 +24,8 @@ rules! {
     HooksComeFirst,
     /// A last replica with neither surge nor hook is evicted only after the surges on its node.
     LastReplicaStays,
+    /// A maintenance evicts no pod that lacks a controller or has a writable emptyDir, unless a declaration allows it.
+    NothingIsDestroyed,
     /// `Drained` is true only when no pod is left, and soon after that.
     DrainedIsTrue,
     /// Nothing that Drydock or a drainer does to a pod violates its PDB, except under a spot notice.

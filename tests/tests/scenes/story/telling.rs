@@ -18,6 +18,7 @@ use crate::fixture::{
 };
 use crate::scenes::downtime::Outage;
 use crate::scenes::findings::Findings;
+use crate::scenes::fragile::Fragile;
 use crate::scenes::history::{Deed, State, uid};
 use crate::scenes::moves;
 use crate::scenes::play::{play, remove};
@@ -236,25 +237,20 @@ impl<'a> Narrator<'a> {
                 self.facts.borrow_mut().tasks.insert(name.clone(), has_hook);
                 Box::pin(mishaps::run_task(trial, &name, node, seconds, has_hook)).await?;
             }
+            Act::Fragile {
+                node,
+                ref pod,
+                seconds,
+                ends_with_consent,
+            } => {
+                Box::pin(self.run_fragile(pod, node, seconds, ends_with_consent)).await?;
+            }
             Act::Evict { app, node } => {
                 if let Some(pod) = mishaps::victim(trial, app, node) {
                     self.evict(&pod).await?;
                 }
             }
-            Act::Deploy { app } => {
-                self.facts
-                    .borrow_mut()
-                    .deploys
-                    .entry(app)
-                    .or_default()
-                    .push(Instant::now());
-                let version = self.facts.borrow().deploys[app].len().to_string();
-                self.patch_app(
-                    app,
-                    json!({"spec": {"template": json!({}).label(DEPLOYED, &version)}}),
-                )
-                .await?;
-            }
+            Act::Deploy { app } => self.deploy(app).await?,
             Act::Scale { app, replicas } => self.scale(app, replicas).await?,
             Act::Annotate(app, name, value) => self.annotate(app, name, value).await?,
             Act::Fault(fault) => self.inject_fault(fault, inject).await?,
@@ -285,6 +281,24 @@ impl<'a> Narrator<'a> {
             Act::Kept(app, pods) => self.expect(act, self.fewest_serving(app) >= Some(pods)),
         }
         Ok(())
+    }
+
+    async fn run_fragile(&self, pod: &Fragile, node: usize, seconds: u64, consents: bool) -> Result<()> {
+        let name = format!("fragile-{}", self.facts.borrow().fragile_pods);
+        self.facts.borrow_mut().fragile_pods += 1;
+        mishaps::run_fragile(self.trial, (&name, pod), node, seconds, consents).await
+    }
+
+    async fn deploy(&self, app: &'static str) -> Result<()> {
+        self.facts
+            .borrow_mut()
+            .deploys
+            .entry(app)
+            .or_default()
+            .push(Instant::now());
+        let version = self.facts.borrow().deploys[app].len().to_string();
+        let template = json!({}).label(DEPLOYED, &version);
+        self.patch_app(app, json!({"spec": {"template": template}})).await
     }
 
     async fn inject_fault(&self, fault: Fault, inject: &impl AsyncFn(Fault) -> Result<()>) -> Result<()> {

@@ -13,6 +13,7 @@ use super::facts::{Drained, Facts};
 use super::rules::{SURGE_TIMEOUT, nodes_of};
 use crate::fixture::{is_terminating, is_true, name};
 use crate::scenes::findings::first_of;
+use crate::scenes::fragile::{is_fragile, is_protected};
 use crate::scenes::history::{Change, State, uid};
 use crate::scenes::moves::is_marked;
 use crate::scenes::plot::{Drainer, Notice};
@@ -389,8 +390,23 @@ impl<'a> Watcher<'a> {
         if facts.faults.iter().any(|fault| fault.reaches(now, INTERVAL)) {
             return bounds;
         }
+        let (hooks, mut protected) = (state.all("EvictionHook"), state.all("Pod"));
+        protected.retain(|pod| is_protected(&trial.history, pod, &hooks));
         for pod in state.all("Pod").into_iter().filter(|pod| !is_terminating(pod)) {
-            let is_asked = facts.is_asked(trial, pod, now, Duration::ZERO);
+            // A maintenance asks for no pod of a node that has a protected one.
+            let is_blocked = protected.iter().any(|other| node_of(other) == node_of(pod));
+            let mut askers = facts.drains.iter().filter(|drain| {
+                drain.period.reaches(now, Duration::ZERO)
+                    && drain.wants(trial, pod)
+                    && !(drain.by.is_drydock() && is_blocked)
+            });
+            let is_asked = askers.clone().next().is_some();
+            if is_fragile(&trial.history, pod)
+                && state.request(pod).is_none()
+                && askers.any(|drain| drain.by.is_drydock())
+            {
+                bounds.push((name(pod).to_owned(), idle("nothing protects it")));
+            }
             let Some(app) = trial.app_of(pod).filter(|_| is_asked || !serves(pod)) else {
                 continue;
             };

@@ -6,6 +6,7 @@
 //! | [`machines`] | the machines with their kubelets |
 //! | [`jobs`], [`programs`] | the actions: Jobs, the node agent, `--exec`, and the manual's external program |
 //! | [`deeds`] | what goes wrong, and how the operator steps in |
+//! | [`fragile`] | pods that a drain must not destroy, and their rule |
 //! | [`operator`] | how the operator helps the rollouts on, also after a restore |
 //! | [`rules`], [`changes`], [`deadlock`] | what must hold for the machines, and for each change of a rollout's status |
 //!
@@ -14,6 +15,7 @@
 mod changes;
 mod deadlock;
 mod deeds;
+mod fragile;
 mod jobs;
 mod machines;
 mod objects;
@@ -66,6 +68,7 @@ struct World<'a> {
     jobs: jobs::Jobs,
     programs: programs::Programs,
     troubles: deeds::Troubles,
+    stays: fragile::Stays,
     operator: operator::Operator,
     judge: rules::Judge,
 }
@@ -149,6 +152,7 @@ impl World<'_> {
         self.run_programs().await?;
         self.run_jobs().await?;
         self.run_machines().await?;
+        self.run_fragile_pods().await?;
         self.disturb().await?;
         self.operate().await
     }
@@ -178,6 +182,8 @@ pub(crate) async fn play(stage: &Stage, seed: u64) -> Result<(Findings, String)>
     let (history, mut rng) = (History::new(), Rng::with_seed(seed));
     let scene = Rc::new(Scene::draw(&mut rng));
     history.add_preface(format!("{scene:?}"));
+    let stays = fragile::Stays::draw(seed, &scene);
+    stays.describe().for_each(|line| history.add_preface(line));
     let mut world = World {
         stage,
         scene,
@@ -190,6 +196,7 @@ pub(crate) async fn play(stage: &Stage, seed: u64) -> Result<(Findings, String)>
         jobs: jobs::Jobs::default(),
         programs: programs::Programs::default(),
         troubles: deeds::Troubles::default(),
+        stays,
         operator: operator::Operator::default(),
         judge: rules::Judge::default(),
     };
@@ -199,6 +206,7 @@ pub(crate) async fn play(stage: &Stage, seed: u64) -> Result<(Findings, String)>
         lived = Box::pin(world.live()) => lived,
         (Err(error), ..) = select_all(watches) => Err(error.context("a watch")),
     };
+    world.judge_fragile_pods();
     let timeline = history.print(&[]);
     match lived {
         Ok(()) => Ok((world.judge.findings, timeline)),

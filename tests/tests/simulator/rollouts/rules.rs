@@ -42,6 +42,8 @@ pub(crate) enum Rule {
     CordonedUntilBack,
     /// No start and no action takes the control plane or Drydock's store below its majority.
     QuorumHolds,
+    /// No drain evicts a pod that lacks a controller or has a writable emptyDir, unless a declaration allows it.
+    NothingIsDestroyed,
     /// A node fails only if something has gone wrong.
     FailureHasCause,
     /// No node outstays the timeout of its phase.
@@ -51,7 +53,7 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::DoneHadAction,
         Self::OnlyOnDrainedNode,
         Self::OncePerAttempt,
@@ -60,6 +62,7 @@ impl Rule {
         Self::NoDeadlock,
         Self::CordonedUntilBack,
         Self::QuorumHolds,
+        Self::NothingIsDestroyed,
         Self::FailureHasCause,
         Self::TimeoutIsKept,
         Self::NothingIsLeft,

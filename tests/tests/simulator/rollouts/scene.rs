@@ -283,6 +283,7 @@ impl World<'_> {
             ensure!(tick < 100, "the pods do not start");
             self.run_machines().await?;
         }
+        self.run_fragile_pods().await?;
         for node in self.state.all("Node") {
             ensure!(is_true(node, "Ready"), "{node}");
             if scene.is_cordoned {

@@ -36,6 +36,7 @@ pub(crate) const NAMED: &[Named] = named![
     promises::hook_blocks,
     promises::notice_ends_a_surge_and_a_hook,
     promises::maintenance_awaits_a_wait_and_a_shutdown,
+    promises::maintenance_evicts_only_what_is_declared,
     promises::members_hand_over_one_at_a_time,
     promises::unready_members_count_against_their_group,
     promises::namespace_opts_out,

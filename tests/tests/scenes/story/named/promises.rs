@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{MAINTENANCE, app, drain, member, slow_app, story};
+use crate::scenes::fragile::{Backup, Declaration, Fragile, Volume};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
 use crate::scenes::scene::{Action, App, Hook, Kind, Outcome, Room, Strategy};
 use crate::scenes::story::{Act, Ending, Fault, Story};
@@ -108,6 +109,36 @@ pub(super) fn maintenance_awaits_a_wait_and_a_shutdown() -> Story {
     let mut worker = member("worker", &[0], wait);
     worker.pace.shutdown = Duration::from_secs(15);
     drained(MAINTENANCE, Room::Plenty, vec![worker], &[(45, 1), (100, 0)])
+}
+
+/// No pod leaves while one is protected. The owner of the database under a hook that may time out deletes it, and the owner of
+/// the cache then annotates that.
+pub(super) fn maintenance_evicts_only_what_is_declared() -> Story {
+    let stay = |pod, seconds, ends_with_consent| Act::Fragile {
+        node: 0,
+        pod,
+        seconds,
+        ends_with_consent,
+    };
+    let database = Fragile::with_volumes(&[Volume::Data]);
+    let hasty = Backup {
+        on_failure: None,
+        finishes: false,
+        ..Backup::BLOCKING
+    };
+    drained(
+        MAINTENANCE,
+        Room::Plenty,
+        vec![app("web", &[0])],
+        &[(14, 5), (24, 4), (55, 0)],
+    )
+    .with(0, stay(database.saved_by(hasty), 15, false))
+    .with(0, stay(Fragile::with_volumes(&[Volume::Cache]), 25, true))
+    .with(0, stay(database.saved_by(Backup::BLOCKING), 60, false))
+    .with(
+        0,
+        stay(Fragile::BARE.declared(Declaration::SafeToEvict(true)), 60, false),
+    )
 }
 
 /// The hook names no group, and the first member still looks ready when the second could start.

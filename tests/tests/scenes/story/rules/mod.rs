@@ -4,6 +4,7 @@
 mod canceled;
 mod drained;
 mod drainers;
+mod fragile;
 mod hooks;
 mod last_replica;
 mod surge;
@@ -88,6 +89,7 @@ pub(super) fn judge(trial: &Trial<'_>, facts: &Facts) -> Findings {
     }
     judge.bystanders(&mut findings);
     judge.drained(&mut findings);
+    judge.fragile(&mut findings);
     findings
 }
 
