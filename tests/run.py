@@ -37,6 +37,7 @@ GROUPS: tuple[tuple[str | None, tuple[str, ...]], ...] = (
         "1",
         (
             "hooks::midway::under_a_deadline_",
+            "maintenance::defaults::",
             "plugin::advice::",
             "plugin::drain::",
             "plugin::kubectl::",

@@ -1,6 +1,7 @@
 //! NodeMaintenances: drains of simulated nodes.
 
 mod daemonsets;
+mod defaults;
 mod drain;
 mod node_lifecycle;
 mod options;
