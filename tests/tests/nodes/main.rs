@@ -277,6 +277,12 @@ async fn a_rollout_stops_at_a_failed_job_and_at_a_node_that_stays_down() -> Resu
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn a_rollout_evicts_a_declared_cache_and_keeps_a_database_on_an_empty_dir() -> Result<()> {
+    scenario("empty-dirs", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_rollout_begins_no_action_after_complete_or_cancel() -> Result<()> {
     scenario("rollout-interventions", 2, &[]).await
 }
