@@ -55,6 +55,7 @@ mod verify;
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_drain::returned_nodes::returned_node;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, RolloutPool, entries, is_complete, is_deleting, is_finished, is_restored,
     node_to_verify,
@@ -156,6 +157,17 @@ fn run<'a>(
     let mut plan = unchanged(rollout);
     if let Some(write) = set_finalizer(rollout, true).filter(|_| !is_deleting(rollout)) {
         plan.writes.push(write);
+        return plan;
+    }
+    // The maintenance controller is about to annotate the rollout. A step could delete the maintenance that shows the restore.
+    let seems_restored = entries(rollout).iter().any(|entry| {
+        let attempt = attempt::NodeAttempt::cached(pass, pool, entry);
+        attempt
+            .child
+            .is_some_and(|child| returned_node(child, |_| attempt.node).is_some())
+    });
+    if seems_restored && !is_restored(rollout) && !is_deleting(rollout) {
+        pass.poll(1);
         return plan;
     }
     let names = entries(rollout)

@@ -14,6 +14,7 @@ mod record;
 mod reinstall;
 mod released;
 mod sizes;
+mod snapshot;
 mod starts;
 mod trigger_simulation;
 mod triggers;
