@@ -13,7 +13,9 @@ use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::rollout::node_to_verify;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
-use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
+use k8s_openapi::api::batch::v1::{
+    Job, JobSpec, JobTemplateSpec, PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
+};
 use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
@@ -175,6 +177,37 @@ pub fn job(
         pod.restart_policy = Some("Never".to_owned());
         spec.backoff_limit = Some(0);
         spec.pod_failure_policy = None;
+    } else {
+        fail_on_eviction(spec);
     }
     job
+}
+
+/// Keeps the Job from repeating the work of an evicted pod. The rollout sees to that too, but an eviction is most likely to pass
+/// the bridge while Drydock is down.
+///
+/// Kubernetes accepts such a policy only for pods that are never restarted.
+fn fail_on_eviction(spec: &mut JobSpec) {
+    let restart_policy = spec
+        .template
+        .spec
+        .as_ref()
+        .and_then(|pod| pod.restart_policy.as_deref());
+    let is_retried = spec.backoff_limit != Some(0) || spec.pod_failure_policy.is_some();
+    if is_retried && restart_policy == Some("Never") {
+        let evicted = PodFailurePolicyOnPodConditionsPattern {
+            type_: "DisruptionTarget".to_owned(),
+            status: Some("True".to_owned()),
+        };
+        let rule = PodFailurePolicyRule {
+            action: "FailJob".to_owned(),
+            on_exit_codes: None,
+            on_pod_conditions: Some(vec![evicted]),
+        };
+        // The first rule that matches decides.
+        spec.pod_failure_policy
+            .get_or_insert_default()
+            .rules
+            .insert(0, rule);
+    }
 }

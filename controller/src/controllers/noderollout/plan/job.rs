@@ -6,8 +6,7 @@
 //! had not begun is created again when it may run.
 //!
 //! If a pod is evicted or deleted at its work, the node fails and the Job is deleted, since the Job would start the action again.
-//! A `podFailurePolicy` cannot do that: it would also fail a Job whose pod a shutdown has stopped, and whose retry finishes the
-//! work.
+//! The Job's `podFailurePolicy` covers only evictions, and only pods that are never restarted.
 //!
 //! The node's *entry* is its item in `status.nodes`. Its `jobUID` is empty while the node has no Job, or one that is withdrawn
 //! before it has begun.

@@ -216,6 +216,30 @@ fn a_job_runs_once_on_its_node_and_is_deleted() {
 }
 
 #[test]
+fn a_job_fails_by_itself_if_its_pod_is_evicted() {
+    let ignore = json!({"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]});
+    for (restart_policy, own_policy, expected) in [
+        ("Never", json!(null), "FailJob"),
+        ("Never", ignore, "FailJob Ignore"),
+        ("OnFailure", json!(null), ""),
+    ] {
+        let mut world = World::new(1, &job(false));
+        let pod = json!({"spec": {"restartPolicy": restart_policy, "containers": []}});
+        let template = json!({"spec": {"podFailurePolicy": own_policy, "template": pod}});
+        world.template = Some(serde_json::from_value(template).unwrap());
+        let name = world.settle().entry("n1").job;
+        let policy = world.jobs[&name].spec.clone().unwrap().pod_failure_policy;
+        let actions: Vec<_> = policy
+            .unwrap_or_default()
+            .rules
+            .into_iter()
+            .map(|rule| rule.action)
+            .collect();
+        assert_eq!(actions.join(" "), expected);
+    }
+}
+
+#[test]
 fn a_job_that_fails_or_is_deleted_fails_its_node() {
     for is_deleted in [false, true] {
         let mut world = World::new(1, &job(false));
