@@ -110,7 +110,7 @@ pub enum Exemption {
 }
 
 /// The spec of a maintenance, compiled. The meaning of an unset field is decided here, and not stored, so that every way to start a
-/// drain gets the same defaults, and GitOps tools see no drift.
+/// drain gets the same defaults, and a tool such as Argo CD sees no drift.
 ///
 /// If `daemonSetPods`, `unmanagedPods` or `emptyDirPods` has a value that this version does not know, it counts as the value that
 /// does not evict.

@@ -219,12 +219,12 @@ mod tests {
 
     fn refusal(pods: &[Value], hooks: &Value, spec: &Value) -> String {
         let mut packer = PodPacker::default();
-        let packed = pods
+        let summaries = pods
             .iter()
             .map(|pod| packer.pack(&serde_json::from_value(pod.clone()).unwrap()));
         let facts = ClusterFacts {
             spec: typed(spec).unwrap(),
-            pods: packed.collect(),
+            pods: summaries.collect(),
             hooks: typed(hooks).unwrap(),
             ..ClusterFacts::default()
         };

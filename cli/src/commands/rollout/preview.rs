@@ -84,26 +84,7 @@ impl<'a> Preview<'a> {
                 own.servers
                     .contains(member.name)
                     .then(|| "runs Drydock's server".to_owned()),
-                postponed
-                    .blocked
-                    .contains(member.name)
-                    .then(|| "has a pod whose PDB allows no disruption".to_owned()),
-                postponed
-                    .protected
-                    .contains(member.name)
-                    .then(|| "does not start while it has a protected pod".to_owned()),
-                postponed
-                    .finishing
-                    .contains(member.name)
-                    .then(|| "has a protected pod that has to finish".to_owned()),
-                postponed
-                    .busy
-                    .contains(member.name)
-                    .then(|| "has a busy pod".to_owned()),
-                postponed
-                    .last
-                    .contains(member.name)
-                    .then(|| "has a pod that is evicted last in its hook's group".to_owned()),
+                postponement(postponed, member.name),
                 unavailable.get(member.name).map(ToString::to_string),
                 closed.map(|gate| format!("waits while {gate}")),
                 inhibitor.map(|cause| format!("its reboot is blocked: {cause}")),
@@ -263,4 +244,24 @@ impl<'a> Preview<'a> {
             })
             .collect()
     }
+}
+
+/// Why the node comes later than it otherwise would.
+fn postponement(postponed: &PostponedNodes, node: &str) -> Option<String> {
+    let causes = [
+        (&postponed.blocked, "has a pod whose PDB allows no disruption"),
+        (
+            &postponed.protected,
+            "does not start while it has a protected pod",
+        ),
+        (&postponed.finishing, "has a protected pod that has to finish"),
+        (&postponed.busy, "has a busy pod"),
+        (
+            &postponed.last,
+            "has a pod that is evicted last in its hook's group",
+        ),
+    ];
+    let causes = causes.into_iter().filter(|(nodes, _)| nodes.contains(node));
+    let causes: Vec<&str> = causes.map(|(_, cause)| cause).collect();
+    (!causes.is_empty()).then(|| causes.join("; "))
 }

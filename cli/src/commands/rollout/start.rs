@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use drydock_client::noderollout::USES_EXEC_ANNOTATION;
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
 use drydock_drain::preflight::{ClusterFacts, protected_pods};
-use drydock_drain::rollout::uses_exec;
+use drydock_drain::rollout::{PostponedNodes, uses_exec};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -84,12 +85,8 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     if session.dry_run != DryRun::None {
         let mut postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
         let now = session.cluster_time(clock);
-        for pod in facts.iter().flat_map(protected_pods) {
-            if pod.has_wait_hook || pod.busy.is_some_and(|busy| busy.lasts(now)) {
-                postponed.finishing.insert(pod.node);
-            } else {
-                postponed.protected.insert(pod.node);
-            }
+        if let Some(facts) = &facts {
+            postpone_protected(facts, &mut postponed, now);
         }
         let mut text = preview.render(&own_nodes(session).await, &postponed, now);
         text += &Box::pin(gates::states(session, &rollout.spec)).await;
@@ -118,6 +115,17 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         note(&format!("To watch its progress:\n  {status}"));
     }
     Ok(())
+}
+
+/// Adds the nodes that have protected pods.
+fn postpone_protected(facts: &ClusterFacts, postponed: &mut PostponedNodes, now: Timestamp) {
+    for pod in protected_pods(facts) {
+        if pod.has_wait_hook || pod.busy.is_some_and(|busy| busy.lasts(now)) {
+            postponed.finishing.insert(pod.node);
+        } else {
+            postponed.protected.insert(pod.node);
+        }
+    }
 }
 
 /// Annotates the rollout as using `--exec`, so that only the command's success makes a node done.

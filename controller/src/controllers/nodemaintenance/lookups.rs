@@ -28,6 +28,7 @@ use crate::controllers::evictionrequest::interceptors::{
 };
 use crate::registry::Registry;
 use crate::runtime::api::call;
+use crate::runtime::informer::ObjectKey;
 use crate::runtime::sync::lock;
 
 /// How long an answer for an unchanged pod is reused. It expires because rules, hooks and namespaces can change too.
@@ -146,11 +147,12 @@ impl InterceptorLookups {
     }
 
     /// What the interceptors of these protected pods mean for a drain, by the pod's UID.
-    pub async fn of_protected(
-        &self,
-        pods: Vec<Arc<Pod>>,
-        now: Timestamp,
-    ) -> HashMap<String, PodInterception> {
+    pub async fn of_protected(&self, pods: &[ObjectKey], now: Timestamp) -> HashMap<String, PodInterception> {
+        let cache = &self.context.stores.pods;
+        let pods = pods
+            .iter()
+            .filter_map(|(namespace, name)| cache.get(namespace, name));
+        let pods: Vec<Arc<Pod>> = pods.collect();
         let mut queries = Vec::new();
         for (index, pod) in pods.iter().enumerate() {
             queries.extend(
@@ -204,7 +206,7 @@ impl InterceptorLookups {
             match (query.question, reply) {
                 (Question::LiftsProtection, Reply::Yes) => pod.lift = ProtectionLift::Lifted,
                 (Question::LiftsProtection, Reply::No(Some(why))) => {
-                    pod.lift = ProtectionLift::Incomplete(why)
+                    pod.lift = ProtectionLift::Incomplete(why);
                 }
                 (Question::TooManyInterceptors, Reply::Yes) => pod.has_too_many_interceptors = true,
                 (Question::WaitHook, Reply::Yes) => pod.busy = None,

@@ -66,7 +66,7 @@ pub(super) async fn visit_nodes(
 pub(super) async fn node(host: &Client, name: &str) -> Result<Option<Node>, Error> {
     let mut found = None;
     for_each_listed(&Api::<Node>::all(host.clone()), by_name(name), |node| {
-        found = Some(node)
+        found = Some(node);
     })
     .await?;
     Ok(found)

@@ -158,11 +158,7 @@ impl Reader<'_> {
                 found.pod_rejections.insert(job, message);
             }
             Read::Interceptors { rollout, pods } => {
-                let cache = &self.context.stores.pods;
-                let pods = pods
-                    .iter()
-                    .filter_map(|(namespace, name)| cache.get(namespace, name));
-                let lookup = Box::pin(self.lookups.of_protected(pods.collect(), self.now));
+                let lookup = Box::pin(self.lookups.of_protected(&pods, self.now));
                 found.interceptors.insert(rollout, lookup.await);
             }
             Read::Gates(set) => {

@@ -254,7 +254,7 @@ impl Row {
     }
 }
 
-/// A scene that is drained in one way. Its node, its drain and its VolumeAttachment have the name of its scope.
+/// A scene that is drained in one way. Its node, its drain and its `VolumeAttachment` have the name of its scope.
 struct Run<'a> {
     plugin: &'a Plugin,
     scope: Scope,

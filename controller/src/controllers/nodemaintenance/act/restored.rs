@@ -42,8 +42,8 @@ pub(super) async fn mark(context: &Context, observed: &ObservedCluster, index: u
          a backup was restored, and waits for you to confirm or complete the maintenance.",
         maintenance.returned_node.as_deref().unwrap_or_default()
     );
-    let content = EventContent::warning("RestoreNoticed", "Cordon", note);
-    context.events.publish(&object_reference(&**object), content);
+    let event = EventContent::warning("RestoreNoticed", "Cordon", note);
+    context.events.publish(&object_reference(&**object), event);
     Ok(())
 }
 

@@ -179,7 +179,7 @@ impl Cluster {
                     maintenance.stage = Stage::Complete;
                 }
                 MaintenanceAction::MarkRestored => {
-                    (maintenance.is_restored, maintenance.returned_node) = (true, None)
+                    (maintenance.is_restored, maintenance.returned_node) = (true, None);
                 }
                 MaintenanceAction::WriteStatus(status) => maintenance.status = *status,
             }

@@ -413,7 +413,7 @@ impl World {
                 live.pod_rejections.insert(job, self.pod_rejection.clone());
             }
             Read::Interceptors { rollout, .. } => {
-                drop(live.interceptors.insert(rollout, self.interceptors.clone()))
+                drop(live.interceptors.insert(rollout, self.interceptors.clone()));
             }
             Read::Gates(set) => drop(live.gates.insert(set, self.closed_gate.clone())),
         }
