@@ -16,6 +16,8 @@ pub(crate) enum UnreadResource {
     Constraint(UnreadKind, &'static str),
     /// Pods or PDBs that cannot be decoded.
     Undecodable,
+    /// Objects in a dump that do not say what they are.
+    WithoutKind,
     Other(&'static str),
 }
 
@@ -50,6 +52,7 @@ impl UnreadResources {
             UnreadResource::Nodes => "nodes",
             UnreadResource::Pods => "pods",
             UnreadResource::Undecodable => "pods or PDBs",
+            UnreadResource::WithoutKind => "objects without a kind",
             UnreadResource::Constraint(_, name) | UnreadResource::Other(name) => name,
         };
         let cause = match &why {

@@ -114,6 +114,11 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
     if forecast.not_checked.has(UnreadResource::Undecodable) {
         return Err(Error::Undecodable);
     }
+    if forecast.not_checked.has(UnreadResource::WithoutKind) {
+        return Err(Error::IncompleteDump(
+            "the check is incomplete, since objects in the dump lack their kind or apiVersion.".to_owned(),
+        ));
+    }
     let lacks = |subject| forecast.absent_kinds.is_some() && forecast.not_checked.has(subject);
     if lacks(UnreadResource::Pods) || lacks(UnreadResource::Nodes) {
         let what = if lacks(UnreadResource::Pods) {

@@ -89,7 +89,8 @@ impl Scanner {
                 b' ' | b'\t' | b'\r' => {}
                 b'\n' => *line += 1,
                 0 => return Err(DumpError::NotText(*line)),
-                b',' if self.items == Some(self.depth) => {}
+                // Only items that are no maps or lists remain in `json`, and need their commas.
+                b',' if self.items == Some(self.depth) && matches!(self.json.last(), Some(b'[' | b',')) => {}
                 b'{' | b'[' => self.open(byte, *line),
                 b'}' | b']' => {
                     self.close(byte, dump)?;
@@ -124,8 +125,10 @@ impl Scanner {
         if self.depth == MAX_JSON_DEPTH {
             self.json.truncate(self.too_deep);
         }
+        if self.items.take_if(|depth| *depth == self.depth).is_some() {
+            self.json.pop_if(|byte| *byte == b',');
+        }
         self.json.push(bracket);
-        self.items.take_if(|depth| *depth == self.depth);
         self.depth -= 1;
         if self.items == Some(self.depth) {
             let (start, line) = self.item;

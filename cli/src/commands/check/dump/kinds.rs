@@ -73,10 +73,12 @@ pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static KnownKind> 
         .find(|known| known.resource.kind.eq_ignore_ascii_case(kind) && known.resource.group == group)
 }
 
-/// Whether `check` may need an object of this kind, judging by the kind's name without its API group. Also true for `List`.
+/// Whether `check` may need an object of this kind, judging by the kind's name without its API group. Also true for a list of
+/// such objects, and for `List`.
 pub(super) fn may_be_read(kind: &str) -> bool {
+    let of_items = kind.strip_suffix("List").unwrap_or(kind);
     kind == "List"
         || KNOWN
             .iter()
-            .any(|known| known.resource.kind.eq_ignore_ascii_case(kind))
+            .any(|known| known.resource.kind.eq_ignore_ascii_case(of_items))
 }

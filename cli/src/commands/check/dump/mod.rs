@@ -37,6 +37,7 @@ use self::kinds::{KNOWN, KnownKind};
 use self::text::{DumpText, Sink};
 use crate::api::Session;
 use crate::error::Error;
+use crate::output::{abridged, counted};
 use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
 use crate::unread::UnreadResource;
@@ -77,6 +78,12 @@ pub(crate) struct Dump {
     /// List items without a `kind`, each with its line number. They wait here for their list's kind, such as `PodList`, which may
     /// come after the items in the file.
     items_without_kind: Vec<(PackedText, usize)>,
+    /// Whether an item of the current document has the `kind` of a Kubernetes object.
+    has_item_with_kind: bool,
+    /// The names of the objects that have a UID, but whose kind is unknown. Any of them may block a drain.
+    unidentified: Vec<String>,
+    /// How many documents were skipped because nothing shows that they are Kubernetes objects.
+    foreign_documents: usize,
     packer: TextPacker,
     pod_packer: PodPacker,
     /// Whether any pod has a resourceVersion.
@@ -126,6 +133,11 @@ impl Dump {
             return Err(error);
         }
         if dump.pods.is_empty() {
+            if let Some(objects) = dump.describe_unidentified() {
+                return Err(Error::IncompleteDump(format!(
+                    "the dump has no pods, but it has objects without a kind ({objects})."
+                )));
+            }
             let names: Vec<_> = paths.iter().map(|path| name_of(path)).collect();
             return Err(Error::Dump(format!(
                 "{}: there are no pods. {NEEDS_PODS}",
@@ -139,6 +151,11 @@ impl Dump {
         }
         dump.drop_unapplied();
         Ok(dump)
+    }
+
+    fn describe_unidentified(&self) -> Option<String> {
+        let (count, names) = (self.unidentified.len(), abridged(&self.unidentified));
+        (count > 0).then(|| printable(&format!("{count}: {names}")))
     }
 
     /// Drops manifests of EvictionHooks, webhooks and the like, which protect nothing until they are applied. Drops none if no
@@ -158,7 +175,7 @@ impl Dump {
     /// error. The caller reports that error unless the dump also has a copy of the pod with a phase.
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
         let failed = |fault: DumpError| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
-        let (before, objects_before) = (self.bytes, self.count);
+        let (before, objects_before, unidentified_before) = (self.bytes, self.count, self.unidentified.len());
         let read = if path == Path::new("-") {
             self.read_stream(io::stdin().lock(), 0)
         } else if path.is_dir() {
@@ -171,6 +188,9 @@ impl Dump {
             file.and_then(|file| self.read_stream(&file, file.metadata()?.len()))
         };
         self.files += usize::from(self.count > objects_before);
+        for name in self.unidentified.iter_mut().skip(unidentified_before) {
+            *name = format!("{name} in {}", name_of(path));
+        }
         for (key, line) in self.manifests.drain(..) {
             let error = failed(DumpError::NoStatus(line, truncated(&key.1).into_owned()));
             manifests.push((key, error));
@@ -203,7 +223,10 @@ impl Dump {
 
     fn add(&mut self, api_version: &str, kind: &str, json: &str, line: usize) -> Result<(), DumpError> {
         let Some(known) = kinds::find(api_version, kind) else {
-            return Ok(());
+            let lacks_type = kind.is_empty() || (api_version.is_empty() && kinds::may_be_read(kind));
+            self.unidentified
+                .extend(lacks_type.then(|| stored_name(json)).flatten());
+            return self.within_limit(0);
         };
         let resource = &known.resource;
         if kind != resource.kind {
@@ -313,7 +336,7 @@ impl Dump {
     }
 
     fn within_limit(&self, more: usize) -> Result<(), DumpError> {
-        if self.count + more > MAX_OBJECTS {
+        if self.count + self.unidentified.len() + more > MAX_OBJECTS {
             return Err(DumpError::TooManyObjects);
         }
         Ok(())
@@ -339,6 +362,14 @@ impl Dump {
         if self.is_cluster_info && is_absent("poddisruptionbudgets") {
             missing_subjects.push((UnreadResource::Budgets, "not in the dump".to_owned()));
         }
+        missing_subjects.extend(
+            self.describe_unidentified()
+                .map(|objects| (UnreadResource::WithoutKind, objects)),
+        );
+        if self.foreign_documents > 0 {
+            let skipped = counted(self.foreign_documents, "document");
+            missing_subjects.push(("other programs' data".into(), format!("{skipped} skipped")));
+        }
         let time = self.time.max(lease::last_renewal(&self.objects, &self.pods));
         let opened = OpenedDump {
             absent_kinds: absent.map(|known| known.resource.kind.as_str()).collect(),
@@ -360,14 +391,20 @@ impl Sink for Dump {
             return Ok(());
         }
         let head: TypeHeader = parse(json, line)?;
-        // Unpack an item that is itself a list: `jq --slurp` makes an array of lists.
-        if head.kind == "List" {
-            return objects::items(json)
-                .into_iter()
-                .try_for_each(|item| self.add_item(item, line));
-        }
         if let Some(kind) = head.kind.as_str() {
-            return self.add(head.api_version.as_str().unwrap_or_default(), kind, json, line);
+            let api_version = head.api_version.as_str().unwrap_or_default();
+            self.has_item_with_kind |= !api_version.is_empty() || kinds::may_be_read(kind);
+            // Unpack an item that is itself a list: `jq --slurp` makes an array of lists.
+            if !(kind.ends_with("List") && kinds::may_be_read(kind)) {
+                return self.add(api_version, kind, json, line);
+            }
+            let outer = std::mem::take(&mut self.items_without_kind);
+            for item in objects::items(json) {
+                self.add_item(item, line)?;
+            }
+            self.add_document(json, line)?;
+            (self.items_without_kind, self.has_item_with_kind) = (outer, true);
+            return Ok(());
         }
         self.items_without_kind
             .push((self.packer.pack(&trim::json(json)), line));
@@ -378,7 +415,7 @@ impl Sink for Dump {
         let (head, items): (TypeHeader, _) =
             (parse(json, line)?, std::mem::take(&mut self.items_without_kind));
         let (api_version, kind) = match (head.api_version.as_str(), head.kind.as_str()) {
-            (Some(_), None) => {
+            (Some(_), None) if stored_name(json).is_none() => {
                 return Err(DumpError::Invalid(
                     line,
                     "the object has no kind; is the file truncated?".to_owned(),
@@ -395,8 +432,16 @@ impl Sink for Dump {
                 format!("this is an error of the API server: {cause}"),
             ));
         }
+        let has_item_with_kind = std::mem::take(&mut self.has_item_with_kind);
         let Some(kind) = kind.strip_suffix("List") else {
-            return self.add(api_version, kind, json, line);
+            let before = self.unidentified.len();
+            for (item, line) in items {
+                self.add("", "", &item.text(), line)?;
+            }
+            self.add(api_version, kind, json, line)?;
+            let has_objects = has_item_with_kind || self.unidentified.len() > before;
+            self.foreign_documents += usize::from(kind.is_empty() && !has_objects);
+            return Ok(());
         };
         self.is_cluster_info |= ["Event", "ReplicationController"].contains(&kind);
         if kinds::find(api_version, kind).is_some() {
@@ -473,6 +518,17 @@ impl ObjectTimes {
             _ => None,
         }
     }
+}
+
+/// The namespace and name of an object that has a UID. Only a cluster gives it one.
+fn stored_name(json: &str) -> Option<String> {
+    let object: Value = objects::decode(json).ok()?;
+    let field = |name: &str| Some(truncated(object.get("metadata")?.get(name)?.as_str()?));
+    let name = field("name").unwrap_or(field("uid")?);
+    Some(match field("namespace") {
+        Some(namespace) => format!("{namespace}/{name}"),
+        None => name.into_owned(),
+    })
 }
 
 fn pod_key(found: &ParsedPod) -> Key {

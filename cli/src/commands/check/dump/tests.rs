@@ -530,3 +530,73 @@ async fn only_the_lease_of_drydocks_own_controller_sets_the_time_of_a_dump() {
         assert_eq!(time.as_second(), minute * 60);
     }
 }
+
+#[test]
+fn stored_objects_without_a_kind_are_named_in_every_form() {
+    let bare =
+        json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u"}, "spec": {"minAvailable": 1}});
+    let with = |key: &str, value: &str| {
+        let mut object = bare.clone();
+        object[key] = json!(value);
+        object
+    };
+    for value in [
+        bare.clone(),
+        with("apiVersion", "policy/v1"),
+        with("kind", "PodDisruptionBudget"),
+        json!([bare]),
+        json!({"apiVersion": "v1", "items": [bare], "kind": "List"}),
+        json!({"items": [bare], "kind": "Bundle"}),
+        json!([{"items": [bare], "kind": "List"}]),
+    ] {
+        for text in [value.to_string(), serde_saphyr::to_string(&value).unwrap()] {
+            let dump = read(text.as_bytes()).unwrap();
+            assert_eq!(
+                (dump.unidentified.join(" "), dump.foreign_documents),
+                ("shop/web".to_owned(), 0),
+                "{text}"
+            );
+        }
+    }
+    let slurped = json!([{"apiVersion": "policy/v1", "items": [bare], "kind": "PodDisruptionBudgetList"}]);
+    for text in [slurped.to_string(), serde_saphyr::to_string(&slurped).unwrap()] {
+        let dump = read(text.as_bytes()).unwrap();
+        assert!(
+            dump.unidentified.is_empty() && dump.objects.contains_key("poddisruptionbudgets"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn another_programs_document_is_skipped_and_counted_but_a_cut_list_is_not() {
+    for text in [
+        "items:\n- name: a\n  passed: true\n",
+        "title: results\nitems:\n  - a\n  - kind: bug\ntotal: 2\n",
+        "items:\n  a: 1\n",
+        "items:\n",
+        "base: &base {a: 1}\nitems:\n- &first {b: 2}\n- *first\n- <<: *base\n",
+        "- &first a\n- *first\n",
+        r#"{"items": ["a", "b", {"c": 1}]}"#,
+        r#"{"items": [{"c": 1}, 1, {"c": 2}, 2], "total": 4}"#,
+        "[1, 2]",
+    ] {
+        let dump = read(text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!(dump.foreign_documents, 1, "{text}");
+    }
+    for text in [
+        "apiVersion: v1\nitems:\n",
+        "items:\n- apiVersion: v1\n",
+        "items:\n- metadata:\n    uid: u\n",
+        "items:\n- a\nkind: Li",
+    ] {
+        assert!(
+            matches!(read(text.as_bytes()), Err(DumpError::Truncated)),
+            "{text}"
+        );
+    }
+    assert!(read(b"items:\n- [a\n").is_err());
+    for text in [json_text(), yaml_text(), list()["items"].to_string()] {
+        assert_eq!(read(text.as_bytes()).unwrap().foreign_documents, 0);
+    }
+}

@@ -3,11 +3,14 @@
 
 use drydock_connect::objects::{Excess, MAX_OBJECT_BYTES, MAX_OBJECT_VALUES};
 use drydock_machinery::codec::{DecodeError, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::error::{DumpError, MAX_YAML_DEPTH};
 use super::kinds;
 use super::text::{DumpText, Sink, utf8};
+
+/// Up to this size, another program's document is decoded whole, since its items may refer to each other's anchors.
+const MAX_FOREIGN_BYTES: usize = 256 << 10;
 
 /// The lines of a document or of an item.
 #[derive(Default)]
@@ -27,6 +30,8 @@ struct Document {
     rest: Block,
     has_version: bool,
     has_items: bool,
+    /// Whether an item seems to be a Kubernetes object.
+    has_objects: bool,
     is_in_items: bool,
     /// The list item that is being read, and the indentation of its dash.
     item: Option<(Block, usize)>,
@@ -128,31 +133,40 @@ impl Document {
     }
 
     fn end_item(&mut self, dump: &mut impl Sink) -> Result<(), DumpError> {
-        match self.item.take() {
-            Some((item, _)) if item.kind.as_deref().is_none_or(kinds::may_be_read) => {
-                dump.add_item(&item.decode()?.to_string(), item.line)
-            }
-            _ => Ok(()),
+        let Some((mut item, dash)) = self.item.take() else {
+            return Ok(());
+        };
+        self.has_objects = self.has_objects || item.seems_to_be_object();
+        let is_foreign = !(self.has_version || self.has_objects);
+        if is_foreign
+            && self.rest.text.len() + item.text.len() < MAX_FOREIGN_BYTES
+            && let Some(dash) = item.text.get_mut(dash)
+        {
+            *dash = b'-';
+            self.rest.text.append(&mut item.text);
+        } else if item.kind.as_deref().is_none_or(kinds::may_be_read) {
+            dump.add_item(&item.decode()?.to_string(), item.line)?;
         }
+        Ok(())
     }
 
     fn end(mut self, dump: &mut impl Sink) -> Result<(), DumpError> {
         // Detect truncation. kubectl sorts the keys, so `kind: List` follows `items`, and is missing or incomplete in a list that
         // was cut off.
         let is_list = self.rest.kind.as_ref().is_some_and(|kind| kind.ends_with("List"));
-        if self.has_items
-            && !is_list
-            && self
-                .rest
-                .kind
-                .as_deref()
-                .is_none_or(|kind| "List".starts_with(kind))
-        {
+        let has_objects = self.has_objects || self.item.iter().any(|(item, _)| item.seems_to_be_object());
+        let is_cut = match self.rest.kind.as_deref() {
+            Some(kind) => !is_list && "List".starts_with(kind),
+            None => self.has_version || has_objects,
+        };
+        if self.has_items && is_cut {
             return Err(DumpError::Truncated);
         }
         self.end_item(dump)?;
-        if !is_list && !self.rest.kind.as_deref().is_none_or(kinds::may_be_read) {
-            return Ok(());
+        if let Some(kind) = &self.rest.kind
+            && !(is_list || kinds::may_be_read(kind))
+        {
+            return dump.add_document(&json!({"kind": kind}).to_string(), self.rest.line);
         }
         let mut document = self.rest.decode()?;
         // Pass on items in flow style (`items: [...]`) now, since splitting by indentation has missed them.
@@ -161,10 +175,12 @@ impl Document {
                 dump.add_item(&item.to_string(), self.rest.line)?;
             }
         }
-        if document.is_object() {
-            dump.add_document(&document.to_string(), self.rest.line)?;
+        match document {
+            Value::Object(_) => dump.add_document(&document.to_string(), self.rest.line),
+            _ if has_objects => dump.add_document(r#"{"kind": "List"}"#, self.rest.line),
+            Value::Array(_) => dump.add_document("{}", self.rest.line),
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -193,6 +209,14 @@ impl Block {
             return Err(DumpError::ObjectTooLarge(self.line, Excess::Bytes));
         }
         Ok(())
+    }
+
+    /// Judges by the text, since an item that was cut off cannot be decoded.
+    fn seems_to_be_object(&self) -> bool {
+        let has = |key: &[u8]| self.text.windows(key.len()).any(|text| text == key);
+        has(b"apiVersion")
+            || (has(b"metadata") && has(b"uid"))
+            || self.kind.as_deref().is_some_and(kinds::may_be_read)
     }
 
     /// Whether the line may be nested too deeply. Only free content, which `check` does not read, is indented so far. kubectl

@@ -187,3 +187,32 @@ async fn in_a_dump_of_several_files_a_pod_is_stuck_only_after_ten_minutes() {
         assert_eq!(exit_status(&forecast.unwrap()), expected, "{files} {saved}");
     }
 }
+
+#[tokio::test]
+async fn objects_without_a_kind_make_the_check_incomplete_and_foreign_files_do_not() {
+    let mut all = three_nodes();
+    all.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+    let flags = flags(&format!("-f {}", directory.path().display()));
+    let check = async || Box::pin(of_dump(&ConnectionFlags::default(), &flags, &SystemClock)).await;
+
+    write(
+        "pdb.json",
+        r#"{"metadata": {"name": "web", "namespace": "shop", "uid": "u"}}"#,
+    );
+    let error = check().await.unwrap_err();
+    assert_eq!(error.exit_status(), ExitStatus::Forbidden);
+    assert!(error.to_string().contains("1: shop/web in "), "{error}");
+
+    write("dump.json", &all.dump().to_string());
+    let forecast = check().await.unwrap();
+    assert_eq!(exit_status(&forecast), ExitStatus::Forbidden);
+    assert!(forecast.not_checked.to_string().ends_with("pdb.json)"));
+
+    write("pdb.json", "{}");
+    write("results.yaml", "items:\n- test: a\n");
+    let forecast = check().await.unwrap();
+    assert_eq!(exit_status(&forecast), ExitStatus::Success);
+    assert!(forecast.not_checked.to_string().contains("2 documents"));
+}
