@@ -6,6 +6,7 @@ use drydock_client::noderollout;
 use drydock_connect::objects::Api;
 use drydock_drain::busy::{self, DoNotEvict};
 use drydock_drain::empty_dirs::{DISPOSABLE_VOLUMES, EmptyDirs};
+use drydock_drain::history::other_owner;
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::rollout::PodProgress;
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
@@ -59,6 +60,8 @@ pub struct Pod {
     pub bound_at: Option<jiff::Timestamp>,
     /// When the pod's condition `Ready` last changed, unless the pod is ready.
     pub unready_since: Option<jiff::Timestamp>,
+    /// See [`other_owner`]. The metadata keeps only the pod's controller.
+    pub other_owner: Option<Box<str>>,
 }
 
 /// The wire form of a pod. Fields that are not listed here are skipped without being decoded.
@@ -105,6 +108,7 @@ impl From<SentPod> for Pod {
         let bound_at = bound_at
             .or(metadata.creation_timestamp.as_ref())
             .map(|time| time.0);
+        let other_owner = metadata.owner_references.as_deref().and_then(other_owner);
         let metadata = metadata.trimmed();
         let readiness = status.conditions.iter().find(|one| one.type_ == "Ready");
         let unready_since = readiness
@@ -169,6 +173,7 @@ impl From<SentPod> for Pod {
             is_evicted,
             bound_at,
             unready_since,
+            other_owner: other_owner.map(String::into_boxed_str),
         }
     }
 }
@@ -731,6 +736,16 @@ mod tests {
         assert!(trimmed.is_mirror() && trimmed.is_daemon_set_pod() && trimmed.group_name() == Some("g"));
         assert_eq!(trimmed.spec.eviction_responders[0].name, "a.example.com");
         assert_eq!(trimmed.labels()["app"], "web");
+    }
+
+    #[test]
+    fn an_owner_that_is_no_controller_is_kept_for_the_history() {
+        let owners = json!([{"apiVersion": "a.example.com/v1", "kind": "App", "name": "pi", "uid": "1"}]);
+        let cached = pod(&json!({"metadata": {"ownerReferences": owners}}));
+        assert_eq!(
+            (cached.other_owner.as_deref(), cached.controller_owner()),
+            (Some("App pi"), None)
+        );
     }
 
     #[test]

@@ -169,6 +169,7 @@ impl LeavingPod {
             pod: self.pod.name().to_owned(),
             workload: WorkloadRef::of(&self.pod.metadata),
             regarding: WorkloadRef::reference(&self.pod.metadata),
+            owner: self.pod.other_owner.as_deref().map(str::to_owned),
             is_task,
             has_operator: replicas.has_operator(&self.pod),
             has_finished: self.has_finished,

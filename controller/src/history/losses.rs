@@ -146,6 +146,7 @@ impl ClusterSnapshot<'_> {
                 ..suspect(pod)
             },
             regarding: WorkloadRef::reference(&pod.metadata),
+            owner: pod.other_owner.as_deref().map(str::to_owned),
             is_task: !is_replica(pod),
             impact,
             services: leaving.services.clone(),

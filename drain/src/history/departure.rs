@@ -49,6 +49,8 @@ pub struct PodDeparture {
     pub workload: WorkloadRef,
     /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
+    /// See [`other_owner`](super::other_owner).
+    pub owner: Option<String>,
     /// Whether the pod is a task, and not a replica of a service. A pod without a controller counts as a task too.
     pub is_task: bool,
     /// Whether an operator manages the pod; see [`has_operator`](super::has_operator).
@@ -340,6 +342,7 @@ impl History {
             since: departure.impact.down_since.unwrap_or(departure.at),
             until: None,
             pod_outcome: departure.outcome,
+            owner: departure.owner,
             is_task: departure.is_task,
             is_evicted: departure.is_evicted,
             is_unconfirmed: is_down,

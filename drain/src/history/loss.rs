@@ -47,6 +47,8 @@ pub struct IndirectLoss {
     pub victim: AffectedWorkload,
     /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
+    /// See [`other_owner`](super::other_owner).
+    pub owner: Option<String>,
     /// Whether the pod is not a replica of a service, because it runs to completion or has no controller.
     pub is_task: bool,
     /// What the loss means for the workload's availability.
@@ -120,6 +122,7 @@ impl History {
                 message,
                 ..loss.outcome.into()
             },
+            owner: loss.owner,
             is_task: loss.is_task,
             is_evicted: false,
             is_unconfirmed: effect == WorkloadEffect::Down,

@@ -48,4 +48,4 @@ pub use self::stop::DrainerStop;
 pub use self::stop_detector::DrainerStopDetector;
 pub use self::store_loss::{HookInventory, StoreLoss};
 pub use self::stored::{CONFIG_MAP, HEARTBEAT, LEASE, UnreadableHistory, WATERMARK_ANNOTATION, Watermark};
-pub use self::workload::{WorkloadRef, has_operator, is_replica, serves_only_its_node};
+pub use self::workload::{WorkloadRef, has_operator, is_replica, other_owner, serves_only_its_node};

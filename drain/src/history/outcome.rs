@@ -281,7 +281,7 @@ impl PodOutcome {
 
     /// What happened, as a phrase. `limitation` says why no surge can protect the workload, and usually replaces the outcome's
     /// phrase.
-    pub(super) fn cause(&self, limitation: Option<&'static str>) -> String {
+    pub(super) fn cause(&self, limitation: Option<&str>) -> String {
         use Outcome::{HookFailed, NodeLost, NotSurged, Unknown};
         let limitation = limitation.filter(|_| !matches!(self.outcome, HookFailed | NodeLost));
         let main = match (limitation, self.outcome) {

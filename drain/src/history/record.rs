@@ -180,6 +180,9 @@ pub struct Harm {
     pub workload: WorkloadRef,
     /// The pod whose loss caused the harm.
     pub pod: String,
+    /// See [`other_owner`](super::other_owner).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// What the pod's loss did to the workload.
     pub effect: WorkloadEffect,
     /// The Services that lost their last ready endpoint. Empty while the workload has no ready pod either.
@@ -234,9 +237,12 @@ impl Harm {
     /// The cause of the harm, as a phrase.
     #[must_use]
     pub fn cause(&self) -> String {
-        let limitation = self
-            .workload
-            .limitation(self.is_task, self.effect == WorkloadEffect::Down);
+        let owner = self.owner.as_ref();
+        let by_owner = owner.map(|owner| format!("only its owner, {owner}, can replace the pod"));
+        let is_down = self.effect == WorkloadEffect::Down;
+        let limitation = by_owner
+            .as_deref()
+            .or_else(|| self.workload.limitation(self.is_task, is_down));
         let cause = self.pod_outcome.cause(limitation.filter(|_| !self.is_indirect()));
         let names = self
             .services

@@ -883,3 +883,26 @@ fn the_interceptor_of_a_program_is_not_called_a_hook() {
         }
     }
 }
+
+#[test]
+fn the_cause_names_an_owner_that_is_no_controller() {
+    for (owner, expected) in [
+        (None, "the pod has no controller"),
+        (
+            Some("SparkApplication pi"),
+            "only its owner, SparkApplication pi,",
+        ),
+    ] {
+        let mut history = History::default();
+        history.add_all([PodDeparture {
+            workload: WorkloadRef::of(&ObjectMeta::default()),
+            owner: owner.map(str::to_owned),
+            is_task: true,
+            is_evicted: true,
+            was_running: true,
+            ..departure("a", 0)
+        }]);
+        let cause = history.drains[0].harms[0].cause();
+        assert!(cause.starts_with(expected), "{cause}");
+    }
+}

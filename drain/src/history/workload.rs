@@ -3,10 +3,10 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::{Deserialize, Serialize};
 
-use crate::names::MAX_NAME_BYTES;
+use crate::names::{MAX_NAME_BYTES, sanitized};
 use crate::owner::ReplicaSetOwner;
 use crate::{operators, pods, role};
 
@@ -37,6 +37,16 @@ pub(super) fn names(pod: &ObjectMeta) -> (&str, &str, &str) {
     let owner = pods::workload(pod).filter(|(kind, name)| is_name(kind) && is_name(name));
     let (kind, name) = owner.unwrap_or(own);
     (pod.namespace.as_deref().unwrap_or_default(), kind, name)
+}
+
+/// The kind and the name of the pod's owner, if the pod's workload does not show it: the owner is no controller, or is a pod.
+#[must_use]
+pub fn other_owner(owners: &[OwnerReference]) -> Option<String> {
+    let owner = match owners.iter().find(|owner| owner.controller == Some(true)) {
+        Some(controller) => Some(controller).filter(|owner| owner.kind == POD)?,
+        None => owners.first()?,
+    };
+    Some(format!("{} {}", sanitized(&owner.kind), sanitized(&owner.name)))
 }
 
 /// Whether the pod counts towards the availability of its workload. The loss of any other pod is never recorded as an outage.
@@ -138,6 +148,20 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn an_owner_is_named_unless_it_is_the_pods_workload() {
+        for (kind, is_controller, expected) in [
+            ("SparkApplication", false, Some("SparkApplication pi")),
+            ("Pod", true, Some("Pod pi")),
+            ("SparkApplication", true, None),
+            ("Node", true, None),
+        ] {
+            let owner = from_value(json!({"kind": kind, "name": "pi", "controller": is_controller})).unwrap();
+            assert_eq!(other_owner(&[owner]).as_deref(), expected);
+        }
+        assert_eq!(other_owner(&[]), None);
+    }
 
     #[test]
     fn only_a_pod_that_an_operator_runs_for_a_node_serves_that_node_alone() {
