@@ -101,9 +101,7 @@ fn doubt_outages(workload: &mut WorkloadPrediction) {
             .push_str(" But a pod that cannot be decoded may be ready.");
         outage.cause = format!("{}, unless a pod that cannot be decoded is ready", outage.cause);
     }
-    workload.findings.sort();
-    workload.kubectl_drain = workload.worst(DrainerKind::KubectlDrain);
-    workload.drydock = workload.worst(DrainerKind::Drydock);
+    workload.conclude();
 }
 
 /// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that an object concerns, with a finding that names the object.
@@ -127,18 +125,23 @@ pub(crate) fn weaken_prediction(
             doubt_outages(workload);
         }
         for (with, outcome) in [
-            (DrainerKind::KubectlDrain, &mut workload.kubectl_drain),
-            (DrainerKind::Drydock, &mut workload.drydock),
+            (DrainerKind::KubectlDrain, workload.kubectl_drain),
+            (DrainerKind::Drydock, workload.drydock),
         ] {
-            if *outcome == UpgradeOutcome::Unharmed
-                || (has_unknown_pod && *outcome == UpgradeOutcome::MayGoDown)
+            if outcome == UpgradeOutcome::Unharmed
+                || (has_unknown_pod && outcome == UpgradeOutcome::MayGoDown)
             {
-                *outcome = UpgradeOutcome::MayBlock;
                 workload.findings.push(finding(with, object));
-                workload.findings.sort();
             }
         }
-        (workload.after_opt_in, workload.opt_in_command) = (workload.drydock, None);
+        for untried in workload
+            .findings
+            .iter_mut()
+            .filter(|one| one.surge_change.is_some())
+        {
+            untried.remedy = None;
+        }
+        workload.conclude();
     }
 }
 
@@ -158,6 +161,8 @@ fn finding(with: DrainerKind, object: &Unreadable) -> UpgradeEffect {
         command: None,
         is_accepted: false,
         is_warning: false,
+        is_behind_blocker: false,
+        surge_change: None,
         is_of_drydock: false,
         doubt: None,
     }

@@ -31,7 +31,7 @@ macro_rules! checks {
 checks! {
     AllReplicas, Annotated, BudgetExhausted, BudgetIgnored, BudgetNever, BudgetNotComputable,
     BudgetNotObserved, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControllerDown, Cordoned,
-    DaemonSetPod, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed, EvictionWebhook,
+    DaemonSetPod, DataStore, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed, EvictionWebhook,
     FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
     HookJobPending, HookNotAccepted, HookOrderConflict, HookSlot, HookWithoutBudget, HookWouldFail,
     HostPathData, InterceptorAnnotation, InterceptorFailsClosed, InterceptorRule, InterceptorSilent, InterceptorSkipped,
@@ -50,6 +50,22 @@ impl Check {
     #[must_use]
     pub const fn is_outage(self) -> bool {
         matches!(self, Self::SingleReplica | Self::AllReplicas | Self::LastEndpoint)
+    }
+
+    /// Whether the finding says that the pod's replacement can land on the cordoned node.
+    #[must_use]
+    pub const fn is_about_cordon(self) -> bool {
+        matches!(self, Self::ComesBack | Self::ToleratesEverything)
+    }
+
+    /// Whether the pod is evicted although the finding blocks the drain.
+    #[must_use]
+    pub const fn blocks_after_eviction(self) -> bool {
+        self.is_about_cordon()
+            || matches!(
+                self,
+                Self::Finalizers | Self::NodeNotReady | Self::NodeUnreachable
+            )
     }
 
     /// Whether the finding is about the PDBs of a pod.

@@ -1,6 +1,6 @@
 //! Accessors for the fields of a pod, with defaults for missing values.
 
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec};
+use k8s_openapi::api::core::v1::{ContainerPort, Pod, PodCondition, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
@@ -68,15 +68,19 @@ pub fn label<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
     pod.metadata.labels.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The number and the protocol of each host port that a pod with this spec occupies. Sidecars count, and other init containers do
-/// not. See `GetHostPorts` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/util/utils.go>.
-pub(crate) fn host_ports(spec: &PodSpec) -> impl Iterator<Item = (i32, &str)> {
+/// The ports of a pod's containers. Sidecars count, and other init containers do not.
+pub(crate) fn ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
     let init_containers = spec.init_containers.iter().flatten();
     let sidecars = init_containers.filter(|one| one.restart_policy.as_deref() == Some("Always"));
-    let ports = sidecars
+    sidecars
         .chain(&spec.containers)
-        .flat_map(|one| one.ports.iter().flatten());
-    ports.filter_map(|port| {
+        .flat_map(|one| one.ports.iter().flatten())
+}
+
+/// The number and the protocol of each host port that a pod with this spec occupies. See `GetHostPorts` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/util/utils.go>.
+pub(crate) fn host_ports(spec: &PodSpec) -> impl Iterator<Item = (i32, &str)> {
+    ports(spec).filter_map(|port| {
         // With hostNetwork, every container port becomes a host port when the pod is created.
         let number = if spec.host_network == Some(true) {
             port.container_port

@@ -78,6 +78,15 @@ impl TemplateSize {
         }
     }
 
+    /// Whether the template is known to give this container no such limit, or no such request.
+    pub(crate) fn lacks(&self, container: &str, resource: &str, is_limit: bool) -> bool {
+        let sizes = self.containers.iter().filter(|(name, _)| name == container);
+        let mut amounts = sizes.flat_map(|(_, size)| RESIZABLE.into_iter().zip(&size.0));
+        amounts.any(|(name, (request, limit))| {
+            name == resource && if is_limit { limit } else { request }.is_none()
+        })
+    }
+
     /// The pod at the template's size. `defaults` are the namespace's limits for containers. A container that the template lacks,
     /// such as an injected sidecar, keeps its size.
     pub(crate) fn applied_to(&self, pod: &Pod, defaults: &[&LimitRangeItem]) -> Pod {

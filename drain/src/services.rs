@@ -1,11 +1,13 @@
 //! Which Services are down once they lose their last ready endpoint, and which pods they select. The prediction and the history
 //! share this rule, so that they agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::own_pods::PART_OF;
+use crate::pod_fields;
 
 type Labels = BTreeMap<String, String>;
 
@@ -62,6 +64,33 @@ impl CountedService {
                 .iter()
                 .all(|(key, value)| labels.get(key) == Some(value))
     }
+}
+
+/// Stands for all target ports that are numbers. A pod need not declare those.
+const ANY_NUMBER: &str = "";
+
+fn port_key(name: &str, protocol: Option<&str>) -> String {
+    format!("{name}/{}", protocol.unwrap_or("TCP"))
+}
+
+/// The Service's target ports. Each has its own endpoints: the selected pods that have it among their [`served_ports`].
+pub(crate) fn target_ports(service: &Service) -> BTreeSet<String> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    let mut keys: BTreeSet<_> = ports
+        .map(|port| match &port.target_port {
+            Some(IntOrString::String(name)) if !name.is_empty() => port_key(name, port.protocol.as_deref()),
+            _ => ANY_NUMBER.to_owned(),
+        })
+        .collect();
+    keys.extend(keys.is_empty().then(|| ANY_NUMBER.to_owned()));
+    keys
+}
+
+/// The [`target_ports`] for which the pod can be an endpoint.
+pub(crate) fn served_ports(pod: &Pod) -> BTreeSet<String> {
+    let ports = pod.spec.iter().flat_map(pod_fields::ports);
+    let named = ports.filter_map(|port| Some(port_key(port.name.as_deref()?, port.protocol.as_deref())));
+    named.chain([ANY_NUMBER.to_owned()]).collect()
 }
 
 /// Those of the pod's Services that count for it. `selecting` returns the Services that select a pod, and `siblings` are the other

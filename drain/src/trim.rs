@@ -125,18 +125,20 @@ pub fn node(mut node: Node) -> Node {
     node
 }
 
-/// A Service with only what [`CountedService::of`](crate::services::CountedService::of) reads.
+/// A Service with only its owners, its ports, and what [`CountedService::of`](crate::services::CountedService::of) reads.
 #[must_use]
 pub fn service(service: Service) -> Service {
     Service {
         metadata: ObjectMeta {
             labels: entries(service.metadata.labels.as_ref(), |key| key == PART_OF.0),
+            owner_references: service.metadata.owner_references.clone(),
             ..name_only(service.metadata)
         },
         spec: service.spec.map(|spec| ServiceSpec {
             selector: spec.selector,
             cluster_ip: spec.cluster_ip,
             type_: spec.type_,
+            ports: spec.ports.as_deref().map(<[_]>::to_vec),
             ..ServiceSpec::default()
         }),
         status: None,

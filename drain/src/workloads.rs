@@ -82,6 +82,7 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
 
 /// What the plugin's reports need to know about a Deployment, an Argo Rollout or a `StatefulSet`.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct WorkloadSummary {
     /// The kind and the name, as kubectl writes them: `deployment/web`.
     pub(crate) name: String,
@@ -95,8 +96,10 @@ pub struct WorkloadSummary {
     pub(crate) controls_workload: bool,
     pub(crate) template_size: TemplateSize,
     pub(crate) has_scheduling_gates: bool,
+    /// Whether it is a StatefulSet with `podManagementPolicy: Parallel`.
+    pub(crate) starts_pods_in_parallel: bool,
+    pub(crate) is_data_store: bool,
     autoscaler: Option<Autoscaler>,
-    is_data_store: bool,
 }
 
 /// The HPA of a workload.
@@ -134,6 +137,7 @@ impl From<&StatefulSet> for WorkloadSummary {
                     .unwrap_or_default(),
                 ..spec.into()
             }),
+            starts_pods_in_parallel: spec.pod_management_policy.as_deref() == Some("Parallel"),
             ..Self::new("statefulset", &set.metadata, spec.replicas, &spec.template)
         }
     }
@@ -168,6 +172,7 @@ impl WorkloadSummary {
                 .spec
                 .iter()
                 .any(|spec| spec.scheduling_gates.iter().any(|all| !all.is_empty())),
+            starts_pods_in_parallel: false,
             autoscaler: None,
             is_data_store: is_data_store(template),
         }
@@ -193,11 +198,21 @@ impl WorkloadSummary {
         })
     }
 
+    /// Why no surge is advised for the workload even if it would keep a replica ready, as a clause.
+    pub(crate) fn why_no_surge_is_advised(&self) -> Option<&'static str> {
+        if self.is_data_store {
+            Some("the workload looks like a data store, whose second pod would answer from data of its own")
+        } else if self.metadata.owner_references.iter().flatten().next().is_some() {
+            Some("the workload's owner may revert the change")
+        } else {
+            None
+        }
+    }
+
     /// The command that opts the workload in to surges. It leaves the pod template alone, so no pod restarts. It lacks
     /// `--overwrite`, so it fails if the workload has opted out meanwhile.
     ///
-    /// `None` if the workload has the annotation with any value, if an operator may revert the change, or if the workload looks
-    /// like a data store, whose second pod would answer from data of its own.
+    /// `None` if the workload has the annotation with any value, or if [no surge is advised](Self::why_no_surge_is_advised).
     pub(crate) fn opt_in_command(&self) -> Option<String> {
         let resource = match self.deployment.as_ref()?.kind {
             ReplicaSetOwner::Deployment => "deployment",
@@ -209,8 +224,7 @@ impl WorkloadSummary {
             self.metadata.namespace.as_deref()?,
         );
         let is_offered = surge::annotation(&self.metadata, SURGE_ANNOTATION).is_none()
-            && self.metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
-            && !self.is_data_store
+            && self.why_no_surge_is_advised().is_none()
             && [name, namespace].into_iter().all(shell::can_print);
         let (object, namespace) = (
             shell::quoted(&format!("{resource}/{name}")),
@@ -448,18 +462,8 @@ impl Workloads {
         Self(all)
     }
 
-    /// Does to these workloads what their [`WorkloadSummary::opt_in_command`] would do, or undoes that.
-    pub(crate) fn set_opt_in<'a>(&mut self, keys: impl Iterator<Item = &'a (String, String)>, is_on: bool) {
-        for key in keys {
-            if let Some(workload) = self.0.get_mut(key) {
-                let annotations = workload.metadata.annotations.get_or_insert_default();
-                if is_on {
-                    annotations.insert(SURGE_ANNOTATION.to_owned(), "true".to_owned());
-                } else {
-                    annotations.remove(SURGE_ANNOTATION);
-                }
-            }
-        }
+    pub(crate) fn get_mut(&mut self, namespace_and_name: &(String, String)) -> Option<&mut WorkloadSummary> {
+        self.0.get_mut(namespace_and_name)
     }
 
     pub(crate) fn of(&self, pod: &Pod) -> Option<&WorkloadSummary> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::order::is_drydock;
 use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
-use super::{Facts, no_surge};
+use super::{Facts, no_surge, scheduling};
 use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::hints::DOCTOR;
 use crate::placement::{Pinned, Placement, Volumes};
@@ -123,6 +123,9 @@ pub(super) fn is_recovering(facts: &Facts<'_>) -> bool {
 /// The advice to wait, if the PDB is about to regain a healthy pod. Relaxing the PDB meanwhile would let a further pod be
 /// evicted.
 fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<Advice> {
+    if scheduling::spread_advice(facts).is_some() {
+        return None;
+    }
     let (selected, now) = (selected_pods(facts, budget), facts.now);
     let wait = |cause: &str| Some(text_only(format!("Wait, and do not lower the PDB: {cause}.")));
     if let Some(starting) = selected
@@ -390,7 +393,8 @@ fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advic
             "An evicted DaemonSet pod runs again only when its node returns to service. Drain fewer nodes at a time.",
         )];
     }
-    let mut advice = Vec::from_iter(unhealthy_pod_advice(unready));
+    let is_explained = scheduling::spread_advice(facts).is_some();
+    let mut advice = Vec::from_iter(unhealthy_pod_advice(unready).filter(|_| !is_explained));
     if lacks_node(facts, pod) {
         advice.push(with_command(
             "No schedulable node can run a replacement. First add a node, or complete a maintenance whose work is done:",
@@ -400,7 +404,7 @@ fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advic
     advice
 }
 
-fn lacks_node(facts: &Facts<'_>, pod: &Pod) -> bool {
+pub(super) fn lacks_node(facts: &Facts<'_>, pod: &Pod) -> bool {
     let (nodes, volumes) = (Vec::from_iter(&facts.related.nodes), Volumes::new());
     !nodes.is_empty() && Placement::new(&nodes, &[], &[], &volumes).elsewhere(pod) == Err(Pinned::NoNode)
 }

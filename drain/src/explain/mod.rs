@@ -19,6 +19,7 @@ mod opt_in;
 mod order;
 mod other_drainer;
 mod replacement;
+mod scheduling;
 mod sentences;
 mod steps;
 mod transient;
@@ -340,6 +341,9 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         explanation.blocked = other_drainer::blocked(facts, &explanation);
     }
     explanation.advice = advice::advice(facts, &explanation);
+    if explanation.blocked.is_some() {
+        explanation.advice.splice(0..0, scheduling::spread_advice(facts));
+    }
     let of_surge = replacement::advice(facts, &explanation);
     explanation.advice.extend(of_surge);
     explanation.blocked = explanation

@@ -4,28 +4,27 @@
 //! not list that interceptor.
 
 use drydock_client::reason::Reason;
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::steps::{Advice, text_only, with_undo};
-use super::{Explanation, Facts, opt_in};
+use super::{Explanation, Facts, budget, opt_in, scheduling};
+use crate::empty_dirs::likely_content;
+use crate::local_data::VolumeContent;
 use crate::surge::{
-    self, ALWAYS, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeMode, SurgeOptIn,
+    self, ALWAYS, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, NoSurgeReason, PodFacts, SURGE_ANNOTATION,
+    SurgeMethod, SurgeMode, SurgeOptIn, Topology,
 };
-use crate::workloads::owner;
-use crate::{budgets, pod_fields, role, shell};
+use crate::workloads::{WorkloadSummary, owner};
+use crate::{budgets, karpenter, pod_fields, role, shell};
 
-/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. A missing opt-in is the reason only
-/// if an opt-in would bring a surge.
-///
-/// `None` if the pod is no replica of such a workload, the workload has opted out, a surge has already detached the pod from its
-/// ReplicaSet, or surges are turned off.
-fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
+/// How the pod's Deployment or Argo Rollout has opted in to surges, or why it has not.
+fn consent(
+    facts: &Facts<'_>,
+    pod: &Pod,
+    workload: &WorkloadSummary,
+) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
     let related = facts.related;
-    let pod = facts.pod.filter(|pod| {
-        !surge::has_detachment_metadata(&pod.metadata) && !role::is_worker_of_workload(&pod.metadata)
-    })?;
-    let workload = related.workloads.of(pod)?;
-    let deployment = workload.deployment.as_ref()?;
     let mut namespaces = related.namespaces.iter().map(|one| &one.metadata);
     let namespace = namespaces.find(|one| one.name == pod.metadata.namespace);
     // The request is better evidence than the mode, which is a guess for a user who may not read the controller's Lease.
@@ -37,21 +36,94 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
         (related.surge, related.surges_rollouts)
     };
     let is_named = surge::is_named_on(&json!({"metadata": pod.metadata}));
-    let mut lasting = workload.configured_facts(&deployment.template, &related.claims);
+    workload.surge_opt_in(mode, surges_rollouts, is_named, namespace)
+}
+
+/// The inputs of the surge rules that do not change during a drain.
+fn lasting_facts<'a>(
+    facts: &Facts<'a>,
+    pod: &Pod,
+    workload: &WorkloadSummary,
+    deployment: &'a Deployment,
+) -> PodFacts<'a> {
+    let mut lasting = workload.configured_facts(&deployment.template, &facts.related.claims);
     lasting.never_allowing_budget = surge::never_allowing_budget(budgets::of_pod(pod, facts.budgets));
     let own = Some((pod_fields::namespace(pod), workload.name.clone()));
-    let mut unfinished = related
+    let mut unfinished = facts
+        .related
         .neighbours
         .iter()
         .filter(|other| !pod_fields::is_terminal(other));
     lasting.is_coordinator |= unfinished.any(|other| role::coordinator_of(&other.metadata) == own);
-    match workload.surge_opt_in(mode, surges_rollouts, is_named, namespace)? {
+    lasting
+}
+
+/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. A missing opt-in is the reason only
+/// if an opt-in would bring a surge.
+///
+/// `None` if the pod is no replica of such a workload, the workload has opted out, a surge has already detached the pod from its
+/// ReplicaSet, or surges are turned off.
+fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
+    let pod = facts.pod.filter(|pod| {
+        !surge::has_detachment_metadata(&pod.metadata) && !role::is_worker_of_workload(&pod.metadata)
+    })?;
+    let workload = facts.related.workloads.of(pod)?;
+    let deployment = workload.deployment.as_ref()?;
+    let lasting = lasting_facts(facts, pod, workload, deployment);
+    match consent(facts, pod, workload)? {
         Ok(consent) => Some(surge::method(consent, deployment, &lasting)),
         Err(skip @ NoSurgeReason::NotAnnotated(_)) => {
             Some(surge::method(SurgeOptIn::Ordinary, deployment, &lasting).and(Err(skip)))
         }
         Err(_) => None,
     }
+}
+
+/// Why this opt-in, together with a rolling update, is not advised, as a clause: it may do harm, or would not free the pod.
+pub(super) fn why_not_advised(
+    facts: &Facts<'_>,
+    workload: &WorkloadSummary,
+    consent: SurgeOptIn,
+) -> Option<String> {
+    let (pod, mut deployment) = (facts.pod?, workload.deployment.clone()?);
+    deployment.is_recreated = false;
+    let mut present = lasting_facts(facts, pod, workload, &deployment);
+    let pdbs = budgets::of_pod(pod, facts.budgets);
+    present.allows_second_writer |= !consent.is_guarded();
+    present.is_needed_by_budget = pdbs
+        .iter()
+        .any(|one| surge::needs_every_replica(one, deployment.replicas, 0));
+    present.is_in_pool = facts.node.and_then(karpenter::node_pool).is_some();
+    present.has_schedulable_node = !budget::lacks_node(facts, pod);
+    let constraints = pod
+        .spec
+        .as_ref()
+        .map(Constraints::of)
+        .filter(Constraints::depend_on_pods);
+    present.obstacle = constraints.zip(facts.node).and_then(|(constraints, host)| {
+        Topology::new(&constraints, &pod.metadata, &scheduling::layout(facts)).obstacle(host)
+    });
+    let is_short = pdbs
+        .iter()
+        .flat_map(|one| &one.status)
+        .any(|status| status.current_healthy < status.desired_healthy);
+    let why = match (
+        surge::method(consent, &deployment, &present),
+        workload.why_no_surge_is_advised(),
+    ) {
+        (_, Some(harm)) if consent.is_guarded() => harm,
+        _ if likely_content(pod) == Some(VolumeContent::Data) => {
+            "a replacement would start without the data in the pod's emptyDir"
+        }
+        (Err(skip), _) => return Some(skip.to_string()),
+        (Ok(SurgeMethod::EvictFirst(obstacle)), _) => return Some(obstacle.to_string()),
+        _ if scheduling::pending_sibling(facts).is_some() => {
+            "the scheduler finds no node for another pod of the workload"
+        }
+        _ if pdbs.len() > 1 || is_short => "one extra pod would not make Kubernetes allow the eviction",
+        _ => return None,
+    };
+    Some(why.to_owned())
 }
 
 /// Whether the pod is surged once it is ready.
@@ -81,7 +153,9 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         (NoSurgeReason::NotAnnotated(_), Some(workload)) if pod_fields::is_ready(pod) => {
             opt_in::missing(facts, explanation, workload, &skip)
         }
-        (NoSurgeReason::SecondWriter(_), _) => {
+        (NoSurgeReason::SecondWriter(_), Some(workload))
+            if why_not_advised(facts, workload, SurgeOptIn::Always).is_none() =>
+        {
             second_writer_advice(facts, explanation, &skip).unwrap_or_default()
         }
         // Add nothing: the blocker's message already explains the PDB.
@@ -89,10 +163,17 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         _ if !is_unexplained => Vec::new(),
         // Do not suggest `RollingUpdate` if the replacement would share a volume with the pod. That volume may still prevent
         // the surge.
-        (NoSurgeReason::Recreate, _) if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => {
+        (NoSurgeReason::Recreate, Some(workload))
+            if pod.spec.as_ref().and_then(surge::shared_volume).is_none()
+                && why_not_advised(facts, workload, SurgeOptIn::Ordinary).is_none() =>
+        {
+            let and_opt_in = match consent(facts, pod, workload) {
+                Some(Ok(_)) => "",
+                _ => ", and opt in to surges",
+            };
             vec![text_only(format!(
                 "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \
-             change the strategy to RollingUpdate, and opt in to surges."
+             change the strategy to RollingUpdate{and_opt_in}."
             ))]
         }
         _ => vec![text_only(format!(

@@ -6,11 +6,9 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::reason::Reason;
 
 use super::steps::{Advice, text_only, with_command};
-use super::{Explanation, Facts, PodEvictionState};
-use crate::empty_dirs::likely_content;
-use crate::local_data::VolumeContent;
+use super::{Explanation, Facts, PodEvictionState, no_surge};
 use crate::shell;
-use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
+use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SurgeOptIn};
 use crate::workloads::{WorkloadSummary, owner};
 
 /// The advice for a workload that has not opted in.
@@ -21,9 +19,10 @@ pub(super) fn missing(
     skip: &NoSurgeReason,
 ) -> Vec<Advice> {
     let cause = format!("Drydock does not start a replacement before the eviction: {skip}.");
-    // A replacement would start without that data, and answer beside the pod that has it.
-    let has_data = facts.pod.and_then(likely_content) == Some(VolumeContent::Data);
-    let Some(command) = workload.opt_in_command().filter(|_| !has_data) else {
+    if let Some(why) = no_surge::why_not_advised(facts, workload, SurgeOptIn::Ordinary) {
+        return vec![text_only(format!("{cause} No opt-in is proposed, since {why}."))];
+    }
+    let Some(command) = workload.opt_in_command() else {
         return vec![text_only(cause)];
     };
     let text = format!("{cause} If two instances may run at once, opt in. No pod restarts:");

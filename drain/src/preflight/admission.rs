@@ -4,18 +4,21 @@
 //! <https://github.com/kubernetes/kubernetes/blob/v1.37.2/plugin/pkg/admission/limitranger/admission.go>.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::{
-    Container, LimitRange, LimitRangeItem, Namespace, Pod, PodAffinityTerm, ResourceQuota,
+    Container, LimitRange, LimitRangeItem, Pod, PodAffinityTerm, ResourceQuota,
 };
 
-use super::facts::ClusterFacts;
+use super::defaults::{self, DEFAULTED};
+use super::facts::{ClusterFacts, UnreadKind};
 use super::index::{ByNamespace, by_namespace, namespace};
 use super::pod_security::{self, Admission};
+use super::pod_summary::PodSummary;
 use super::resources::{Amounts, ONE, amounts, limits, merge, requests, total};
 use super::scope::SimulatedDrain;
-use crate::pod_fields;
+use crate::surge::annotation;
+use crate::{pod_fields, pods};
 
 /// The summed requests and limits of some pods.
 #[derive(Default)]
@@ -30,6 +33,11 @@ impl QuotaUsage {
             requests: requests(pod),
             limits: limits(pod),
         }
+    }
+
+    fn add(&mut self, pod: &Pod) {
+        merge(&mut self.requests, requests(pod), i128::saturating_add);
+        merge(&mut self.limits, limits(pod), i128::saturating_add);
     }
 
     /// The amount that counts against this resource of a quota.
@@ -52,11 +60,18 @@ pub(super) struct NamespaceLimits<'a> {
     /// By namespace, and by the `PriorityClass` to which the scope is limited, if any.
     quotas: BTreeMap<(&'a str, Option<&'a str>), NumberedQuotas<'a>>,
     ranges: ByNamespace<'a, LimitRange>,
-    namespaces: &'a BTreeMap<String, Namespace>,
+    facts: &'a ClusterFacts,
+    /// How many unfinished pods a namespace has that got defaults from a `LimitRange`, and how many that got none.
+    pod_counts: HashMap<(&'a str, bool), i128>,
 }
 
 impl<'a> NamespaceLimits<'a> {
-    pub(super) fn new(facts: &'a ClusterFacts) -> Self {
+    pub(super) fn new(facts: &'a ClusterFacts, all_pods: &[&'a PodSummary]) -> Self {
+        let mut pod_counts = HashMap::new();
+        for &pod in all_pods.iter().filter(|pod| !pod.is_terminal) {
+            let is_defaulted = annotation(&pod.metadata, DEFAULTED).is_some();
+            *pod_counts.entry((pod.namespace(), is_defaulted)).or_default() += 1;
+        }
         let mut quotas = BTreeMap::<_, Vec<_>>::new();
         for (position, quota) in deciding_quotas(&facts.quotas).enumerate() {
             for class in priority_classes(quota) {
@@ -67,7 +82,8 @@ impl<'a> NamespaceLimits<'a> {
         Self {
             quotas,
             ranges: by_namespace(&facts.limit_ranges, |one| &one.metadata),
-            namespaces: &facts.namespaces,
+            facts,
+            pod_counts,
         }
     }
 
@@ -78,49 +94,61 @@ impl<'a> NamespaceLimits<'a> {
         items.filter(|item| item.type_ == "Container").collect()
     }
 
-    /// The pod with the defaults that a new pod gets. A running pod lacks those of a newer `LimitRange`.
+    /// The pod with the defaults that a new pod gets. A running pod has those of its own time.
     pub(super) fn with_defaults<'p>(&self, pod: &'p Pod) -> Cow<'p, Pod> {
-        let mut pod = Cow::Borrowed(pod);
-        for item in self.for_containers(pod_fields::namespace(&pod)) {
-            if let Some(spec) = &mut pod.to_mut().spec {
-                for container in spec
-                    .containers
-                    .iter_mut()
-                    .chain(spec.init_containers.iter_mut().flatten())
-                {
-                    let resources = container.resources.get_or_insert_default();
-                    for (own, defaults) in [
-                        (&mut resources.limits, &item.default),
-                        (&mut resources.requests, &item.default_request),
-                    ] {
-                        for (name, amount) in defaults.iter().flatten() {
-                            own.get_or_insert_default()
-                                .entry(name.clone())
-                                .or_insert_with(|| amount.clone());
-                        }
-                    }
-                }
-            }
+        let items = self.for_containers(pod_fields::namespace(pod));
+        let record = defaults::record(pod).filter(|_| !self.facts.unread.contains(&UnreadKind::Quotas));
+        if items.is_empty() && record.is_none() {
+            return Cow::Borrowed(pod);
         }
-        pod
+        let template = self.facts.workloads.of(pod).map(|one| &one.template_size);
+        Cow::Owned(defaults::apply(pod, record, template, &items))
+    }
+
+    pub(super) fn has_quota(&self, pod: &Pod) -> bool {
+        self.quotas_of(pod).next().is_some()
+    }
+
+    /// Whether a `LimitRange` or a quota applies to the pod.
+    pub(super) fn apply_to(&self, pod: &Pod) -> bool {
+        self.ranges.contains_key(pod_fields::namespace(pod)) || self.has_quota(pod)
+    }
+
+    /// Whether a quota would run out if today's defaults made all pods like this one grow as much as this one.
+    pub(super) fn may_outgrow_quota(&self, pod: &Pod) -> bool {
+        let Some(Cow::Owned(replacement)) = self.has_quota(pod).then(|| self.with_defaults(pod)) else {
+            return false;
+        };
+        let alike = (
+            pod_fields::namespace(pod),
+            pod_fields::annotation(pod, DEFAULTED).is_some(),
+        );
+        let count = self.pod_counts.get(&alike).copied().unwrap_or(1);
+        let (old, new) = (QuotaUsage::of(pod), QuotaUsage::of(&replacement));
+        let growth = |name: &str| new.get(name).saturating_sub(old.get(name)).saturating_mul(count);
+        self.quotas_of(&replacement)
+            .any(|quota| lacks_room(quota, growth, |_| 0))
     }
 
     /// The quotas whose scopes include the pod.
-    fn quotas_of<'s>(&'s self, pod: &'s Pod) -> impl Iterator<Item = &'s ResourceQuota> {
+    fn quotas_of(&self, pod: &Pod) -> impl Iterator<Item = &'a ResourceQuota> + use<'a> {
         let class = pod
             .spec
             .as_ref()
             .and_then(|spec| spec.priority_class_name.as_deref());
         let lists = [None].into_iter().chain(class.map(Some));
-        let lists = lists.filter_map(|class| self.quotas.get(&(pod_fields::namespace(pod), class)));
-        let quotas: BTreeMap<_, _> = lists.flatten().copied().collect();
-        quotas.into_values().filter(|quota| is_in_scope(quota, pod))
+        let all: &BTreeMap<(&str, Option<&str>), NumberedQuotas<'a>> = &self.quotas;
+        let lists = lists.filter_map(|class| all.get(&(pod_fields::namespace(pod), class)));
+        let mut quotas: BTreeMap<_, _> = lists.flatten().copied().collect();
+        quotas.retain(|_, quota| is_in_scope(quota, pod));
+        quotas.into_values()
     }
 
     /// Why a pod like this one is rejected however many others run, as a clause.
     pub(super) fn refusal(&self, pod: &Pod) -> Option<String> {
         let namespace = pod_fields::namespace(pod);
         if let Some(Admission::Rejected(level, what)) = self
+            .facts
             .namespaces
             .get(namespace)
             .map(|one| pod_security::admission(pod, one))
@@ -180,32 +208,63 @@ impl<'a> QuotaAdmission<'a> {
     /// Records that the pod is evicted, and that its replacement is rejected.
     pub(super) fn free(&mut self, pod: &Pod) {
         for quota in self.limits.quotas_of(pod) {
-            let (freed, usage) = (
-                self.freed.entry(std::ptr::from_ref(quota)).or_default(),
-                QuotaUsage::of(pod),
-            );
-            merge(&mut freed.requests, usage.requests, i128::saturating_add);
-            merge(&mut freed.limits, usage.limits, i128::saturating_add);
+            self.freed.entry(std::ptr::from_ref(quota)).or_default().add(pod);
         }
     }
 
     /// Whether the replacement would exceed the quota, once the pod `evicted` no longer uses it.
     fn exceeds(&self, quota: &ResourceQuota, replacement: &Pod, evicted: Option<&Pod>) -> bool {
-        let Some(status) = &quota.status else {
-            return false;
-        };
         let usage = evicted
             .filter(|pod| is_in_scope(quota, pod))
             .map_or_default(QuotaUsage::of);
-        let (replacement, used) = (QuotaUsage::of(replacement), amounts(status.used.as_ref()));
-        let freed = self.freed.get(&std::ptr::from_ref(quota));
-        amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
-            let (needed, used) = (replacement.get(name), used.get(name).copied().unwrap_or_default());
-            let used = used.saturating_sub(freed.map_or(0, |freed| freed.get(name)));
-            let used = used.saturating_sub(usage.get(name));
-            needed > 0 && used.saturating_add(needed) > *hard
-        })
+        let (replacement, freed) = (
+            QuotaUsage::of(replacement),
+            self.freed.get(&std::ptr::from_ref(quota)),
+        );
+        let freed = |name: &str| {
+            freed
+                .map_or(0, |freed| freed.get(name))
+                .saturating_add(usage.get(name))
+        };
+        lacks_room(quota, |name| replacement.get(name), freed)
     }
+
+    /// The pods under a quota for which the surges of several workloads compete. `surged` has each pod that gets a surge, and how
+    /// many extra pods its workload may have at once.
+    pub(super) fn competing(&self, surged: impl Iterator<Item = (&'a Pod, usize)>) -> HashSet<*const Pod> {
+        let mut all = HashMap::<_, (_, QuotaUsage, HashMap<_, Vec<_>>)>::new();
+        for (pod, at_once) in surged {
+            let replacement = self.limits.with_defaults(self.drain.replacement_size(pod));
+            for quota in self.limits.quotas_of(&replacement) {
+                let (_, usage, workloads) = all
+                    .entry(std::ptr::from_ref(quota))
+                    .or_insert_with(|| (quota, QuotaUsage::default(), HashMap::new()));
+                let siblings = workloads.entry(pods::workload(&pod.metadata)).or_default();
+                if siblings.len() < at_once {
+                    usage.add(&replacement);
+                }
+                siblings.push(std::ptr::from_ref(pod));
+            }
+        }
+        let exceeded = all.into_values().filter(|(quota, usage, workloads)| {
+            workloads.len() > 1 && lacks_room(quota, |name| usage.get(name), |_| 0)
+        });
+        exceeded
+            .flat_map(|(.., workloads)| workloads.into_values().flatten())
+            .collect()
+    }
+}
+
+/// Whether the quota lacks the `needed` amount of one of its resources, although the `freed` amount is no longer used.
+fn lacks_room(quota: &ResourceQuota, needed: impl Fn(&str) -> i128, freed: impl Fn(&str) -> i128) -> bool {
+    let Some(status) = &quota.status else {
+        return false;
+    };
+    let used = amounts(status.used.as_ref());
+    amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
+        let (needed, used) = (needed(name), used.get(name).copied().unwrap_or_default());
+        needed > 0 && used.saturating_sub(freed(name)).saturating_add(needed) > *hard
+    })
 }
 
 /// The quotas that can be the first to reject a pod. One cannot if, for each of its resources, an earlier quota with the same

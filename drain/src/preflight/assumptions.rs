@@ -65,7 +65,7 @@ impl Assumption {
 impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Admitted => f.write_str("check assumes that admission webhooks and policies accept new pods, and that their images, ServiceAccounts, Secrets and ConfigMaps still exist."),
+            Self::Admitted => f.write_str("check assumes that admission webhooks and policies accept new pods, and that their images, ServiceAccounts, PriorityClasses, RuntimeClasses, Secrets and ConfigMaps still exist."),
             Self::NoSpareNode => f.write_str("check assumes that no spare node is added. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),
             Self::NodesReturn => f.write_str("check assumes that each node returns with its disks. If nodes are replaced, use --spare-nodes 1."),
             Self::ReadyBesideOldPod => {

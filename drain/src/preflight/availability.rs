@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
 use super::doubt::Doubt;
 use super::losses::WorkOutcome;
-use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
+use super::report::{Finding, SurgeChange};
 use super::serving::serving_workload;
 use super::surge_outcome::SurgeOutcome;
 use super::webhooks;
@@ -99,6 +100,8 @@ pub(super) fn findings<'a>(
                 finding = finding
                     .because(format!("no replacement pod can be created: {why}"))
                     .with_remedy(ADMIT);
+            } else {
+                finding.surge_change = last.and_then(|last| surge_change(&last.surge_outcome));
             }
         }
         if is_assumed {
@@ -116,6 +119,17 @@ pub(super) const ADMIT: &str =
 const NO_ROOM: &str = "there is no room for a replacement";
 const MAKE_ROOM: &str = "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, \
     run check with --spare-nodes 1.";
+
+const fn surge_change(outcome: &SurgeOutcome) -> Option<SurgeChange> {
+    match outcome {
+        SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_)) => Some(SurgeChange::OnlyOptIn),
+        SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) | SurgeOutcome::Paced(None) => {
+            Some(SurgeChange::MaxSurge)
+        }
+        SurgeOutcome::Skipped(NoSurgeReason::Recreate) => Some(SurgeChange::RollingUpdate),
+        _ => None,
+    }
+}
 
 fn no_second_writer(volume: &str) -> String {
     format!("no replacement starts first, since two pods would write to the volume named {volume}")
@@ -144,29 +158,32 @@ pub(super) fn with_surge_advice(
         SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(volume)) => (
             skip,
             no_second_writer(volume),
-            "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may write to \
+            Some(
+                "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may write to \
                 the volume at once, see docs/guides/surge.md#lift-the-guards.",
+            ),
         ),
         SurgeOutcome::Skipped(skip @ NoSurgeReason::Coordinator(_)) => (
             skip,
             skip.to_string(),
-            "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may control \
+            Some(
+                "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may control \
                 the same workers, see docs/guides/surge.md#lift-the-guards.",
+            ),
         ),
-        SurgeOutcome::Skipped(skip @ NoSurgeReason::NotAnnotated(_)) => (
-            skip,
-            skip.to_string(),
-            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
-                Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.",
-        ),
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::NotAnnotated(_)) => (skip, skip.to_string(), None),
         _ => return finding,
     };
     finding.cause = format!("{}, and {cause}", finding.summary());
     finding.message = format!("{} No replacement starts first: {skip}.", finding.message);
-    if operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads).is_some() {
-        return finding;
+    finding.surge_change = surge_change(surge_outcome);
+    // A PDB that blocks for another reason may have `maxUnavailable: 1` already.
+    if finding.check == Check::BudgetNever
+        && operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads).is_none()
+    {
+        finding.remedy = remedy.or(finding.remedy);
     }
-    finding.with_remedy(remedy)
+    finding
 }
 
 /// The cause of a finding: `state`, followed by why the pod of `last` gets no surge, if a reason is known.
@@ -198,8 +215,8 @@ fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
     format!("{state}, and {why}")
 }
 
-/// Advice on how to keep a workload up. `last` is the workload's last eviction without a surge, and `is_alone` says whether that
-/// pod is the only ready replica.
+/// Advice on how to keep a workload up without an opt-in. `last` is the workload's last eviction without a surge, and `is_alone`
+/// says whether that pod is the only ready replica.
 fn remedy(
     cluster: &IndexedCluster<'_>,
     last: &SimulatedEviction<'_>,
@@ -211,6 +228,17 @@ fn remedy(
             .exclusive_claims
             .contains(&(namespace.as_str(), name.as_str()))
     });
+    let lets_one_go = |budget: &PodDisruptionBudget| {
+        budget
+            .spec
+            .iter()
+            .any(|spec| spec.max_unavailable == Some(IntOrString::Int(1)))
+    };
+    let has_more_replicas = cluster
+        .facts
+        .workloads
+        .of(last.pod)
+        .is_some_and(|one| one.replicas > 1);
     Some(match &last.surge_outcome {
         SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(NoSurgeReason::BudgetNeverAllows(_)) => {
             return None;
@@ -221,28 +249,18 @@ fn remedy(
         SurgeOutcome::Skipped(NoSurgeReason::Off | NoSurgeReason::RolloutsOff) => {
             "Let Drydock start a replacement first: see surge.mode and surge.argoRollouts in the chart."
         }
+        _ if is_alone && has_more_replicas => {
+            "Wait for the other replicas, or repair them, before you drain."
+        }
         _ if operators::custom_ancestor(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
             "If the application supports two replicas, configure its operator to run two, with a PDB."
-        }
-        SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) => {
-            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true and \
-                evictionrequest.coordination.k8s.io/max-surge=1."
-        }
-        SurgeOutcome::Paced(None) if !is_set => {
-            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Coordinator(_)) => {
             "Accept the downtime. Only if two instances may control the same workers, see docs/guides/surge.md#lift-the-guards."
         }
-        SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_)) => {
-            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
-        }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) if has_exclusive_claim => {
             "Accept the downtime. Only if two instances may share the data, use a ReadWriteMany volume and the strategy \
                 RollingUpdate, and see docs/guides/surge.md#lift-the-guards."
-        }
-        SurgeOutcome::Skipped(NoSurgeReason::Recreate) => {
-            "If two instances may run at once, use the strategy RollingUpdate, and opt in to surges."
         }
         SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(..)) => {
             "Accept the downtime. Only if two instances may write to the volume at once, see docs/guides/surge.md#lift-the-guards."
@@ -254,6 +272,7 @@ fn remedy(
         }
         // Do not advise a second PDB: the eviction API rejects a pod that has two. See
         // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>.
+        _ if !is_alone && last.budget.is_some_and(lets_one_go) => return None,
         _ if !is_alone && last.budget.is_some() => {
             "Give the PDB maxUnavailable: 1, and remove any minAvailable."
         }

@@ -25,12 +25,13 @@ use super::report::FindingCollector;
 use super::scope::{SchedulingOrder, SimulatedDrain};
 use super::serving::key;
 pub use super::upgrade::{
-    DrainerKind, EffectMessage, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
+    DrainerKind, EffectMessage, Outages, UpgradeEffect, UpgradePrediction, UpgradeScenario,
+    WorkloadPrediction,
 };
 pub use super::upgrader::BridgeSettings;
 use super::upgrader::{self, FindingComparison};
 use super::walk::{PlanWalk, walk};
-use super::{nodes, pools, resized};
+use super::{endpoints, nodes, pools, resized};
 use crate::checks::Check;
 use crate::plan::DrainRules;
 
@@ -116,13 +117,10 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             without_drydock: outcomes(&cluster, &predictor, &plain, &plain_walk),
             with_drydock: outcomes(&cluster, &predictor, &ours, &our_walk),
         };
-        // Collect the pods that keep Karpenter from beginning the drain. They affect the Drydock column only if that column shows
-        // Karpenter's drain through our eviction webhook, and not a drain that Drydock runs itself.
-        let mut karpenter_blockers = Vec::new();
-        if let Some(node) = upgrader_node {
-            karpenter_blockers.extend(upgrader::never_disrupted(node, pods));
-            karpenter_blockers.extend(upgrader::never_cordoned(&cluster, node, pods));
-        }
+        // The pods that keep Karpenter from beginning the drain affect the Drydock column only if that column shows Karpenter's
+        // drain through our eviction webhook, and not a drain that Drydock runs itself.
+        let karpenter_blockers =
+            upgrader_node.map_or_default(|node| upgrader::karpenter_blockers(&cluster, node, pods));
         columns.without_drydock.extend(karpenter_blockers.iter().cloned());
         if let Some(bridge) = &scenario.bridge {
             columns.with_drydock.extend(karpenter_blockers);
@@ -134,9 +132,13 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             let deadline = node.filter(|_| waits).and_then(|node| bridge.deadline_on(node));
             effects.assumptions.extend(deadline.map(Assumption::Deadline));
         }
+        columns
+            .with_drydock
+            .extend(endpoints::lost_with_node(&cluster, pods, &our_walk.leaving));
         effects.add(columns);
     }
     effects.add_lost(&lost);
+    let has_autoscaler = effects.has_autoscaler;
     let (workloads, assumptions) = effects.finish();
     let counted = workloads
         .iter()
@@ -150,6 +152,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         workloads,
         node_findings: report.into_findings(),
         assumptions,
+        has_autoscaler,
     }
 }
 

@@ -17,9 +17,13 @@ use super::interception::InterceptorIndex;
 use super::pod_summary::can_finish;
 use super::requests::RequestIndex;
 use super::serving::{ReadyCounts, served_by};
+use super::stateful_sets::StatefulSets;
 use super::webhooks::Webhooks;
-use crate::services::{CountedService, LabeledPod};
-use crate::surge;
+use crate::services::{CountedService, LabeledPod, target_ports};
+use crate::{pod_fields, surge};
+
+/// How many ready endpoints each of a Service's [`target_ports`] has.
+pub(super) type EndpointCounts = BTreeMap<String, usize>;
 
 pub(super) struct IndexedCluster<'a> {
     pub(super) facts: &'a ClusterFacts,
@@ -32,6 +36,7 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) interceptors: InterceptorIndex<'a>,
     pub(super) requests: RequestIndex<'a>,
     pub(super) ready: ReadyCounts<'a>,
+    pub(super) stateful_sets: StatefulSets<'a>,
     /// Namespace and name of the PVCs that only one node can mount at a time.
     pub(super) exclusive_claims: BTreeSet<(&'a str, &'a str)>,
     /// Namespace and name of the `ReadWriteMany` PVCs.
@@ -42,7 +47,7 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) with_workers: BTreeSet<(&'a str, String)>,
     services: SelectorIndex<'a>,
     /// For each Service whose outage counts, by its position, how many ready endpoints it has.
-    endpoints: Vec<Option<(CountedService, usize)>>,
+    endpoints: Vec<Option<(CountedService, EndpointCounts)>>,
     /// By a workload's namespace and name and a label's key, the positions of the two replicas with the fewest
     /// [Services of their own](crate::services::own_services).
     pub(super) deciding_siblings: RefCell<BTreeMap<[String; 3], Vec<usize>>>,
@@ -69,21 +74,36 @@ impl<'a> IndexedCluster<'a> {
         let mut endpoints: Vec<_> = facts
             .services
             .iter()
-            .map(|one| Some((CountedService::of(one)?, 0)))
+            .map(|one| {
+                Some((
+                    CountedService::of(one)?,
+                    target_ports(one)
+                        .into_iter()
+                        .map(|port| (port, 0))
+                        .collect::<EndpointCounts>(),
+                ))
+            })
             .collect();
         for pod in pods
             .iter()
             .filter(|pod| pod.is_ready && !pod.is_terminal && pod.metadata.deletion_timestamp.is_none())
         {
             for position in services.candidates(&pod.metadata) {
-                if let Some(Some((service, ready))) = endpoints.get_mut(position) {
-                    *ready += usize::from(service.selects(pod.namespace(), pod.labels()));
+                if let Some(Some((service, ready))) = endpoints.get_mut(position)
+                    && service.selects(pod.namespace(), pod.labels())
+                {
+                    for port in pod.ports.iter() {
+                        if let Some(count) = ready.get_mut(port) {
+                            *count += 1;
+                        }
+                    }
                 }
             }
         }
         Self {
             facts,
-            limits: NamespaceLimits::new(facts),
+            limits: NamespaceLimits::new(facts, &pods),
+            stateful_sets: StatefulSets::new(&pods, now),
             applications: Applications::new(facts, &budgets, &pods),
             budgets,
             webhooks: Webhooks::new(facts, &pods),
@@ -115,16 +135,24 @@ impl<'a> IndexedCluster<'a> {
         cluster
     }
 
+    fn services_of(&self, pod: &Pod) -> impl Iterator<Item = &'a Service> {
+        let (facts, positions) = (self.facts, self.services.candidates(&pod.metadata).into_iter());
+        let services = positions.filter_map(|position| facts.services.get(position));
+        services.filter(|one| {
+            pod.metadata
+                .labels
+                .iter()
+                .any(|labels| surge::is_backend(one, labels))
+        })
+    }
+
     /// The first Service that selects the pod.
     pub(super) fn service_of(&self, pod: &Pod) -> Option<&'a Service> {
-        let labels = pod.metadata.labels.as_ref()?;
-        let positions = self.services.candidates(&pod.metadata).into_iter();
-        let mut services = positions.filter_map(|position| self.facts.services.get(position));
-        services.find(|one| surge::is_backend(one, labels))
+        self.services_of(pod).next()
     }
 
     /// The Services that select the pod and whose outage counts, each with the number of its ready endpoints.
-    pub(super) fn counted_services(&self, pod: LabeledPod<'_>) -> Vec<(&CountedService, usize)> {
+    pub(super) fn counted_services(&self, pod: LabeledPod<'_>) -> Vec<(&CountedService, &EndpointCounts)> {
         let positions = self
             .services
             .candidates_in(pod.namespace, Some(pod.labels))
@@ -132,16 +160,27 @@ impl<'a> IndexedCluster<'a> {
         let found = positions.filter_map(|position| self.endpoints.get(position)?.as_ref());
         found
             .filter(|(service, _)| service.selects(pod.namespace, pod.labels))
-            .map(|(service, ready)| (service, *ready))
+            .map(|(service, ready)| (service, ready))
             .collect()
     }
 
-    /// Whether the pod seems to serve traffic, judging by the first Service that selects it.
+    /// Whether the pod seems to serve traffic, judging by the Services that select it.
     ///
     /// A headless Service does not count for a pod without a readiness probe: the workers of a distributed job use such a Service
-    /// only to find each other.
+    /// only to find each other. Nor does a Service that the pod owns, since it ends with the pod. Such a pod drives a job, as in
+    /// Spark, so a Service of the pod's owner only shows that job's progress.
     pub(super) fn is_behind_service(&self, pod: &Pod) -> bool {
-        self.service_of(pod).is_some_and(|service| {
+        let is_owned_by = |service: &Service, kind: &str, name: &str| {
+            let mut owners = service.metadata.owner_references.iter().flatten();
+            owners.any(|owner| owner.kind == kind && owner.name == name)
+        };
+        let (own, mut others): (Vec<&Service>, Vec<_>) = self
+            .services_of(pod)
+            .partition(|service| is_owned_by(service, "Pod", pod_fields::name(pod)));
+        if let Some(owner) = pod.metadata.owner_references.iter().flatten().next() {
+            others.retain(|service| own.is_empty() || !is_owned_by(service, &owner.kind, &owner.name));
+        }
+        others.iter().any(|service| {
             let address = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
             address != Some("None") || !surge::lacks_readiness_probe(pod)
         })

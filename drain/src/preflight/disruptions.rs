@@ -23,6 +23,7 @@ use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::checks::Check;
 use crate::names::truncated;
 use crate::readiness::stuck_after;
+use crate::surge::HONOR_TAINTS;
 use crate::{pod_fields, pods, shell};
 
 /// Why a PDB blocks a pod's eviction.
@@ -37,6 +38,7 @@ pub(super) enum PdbBlockCause {
     OthersStart,
     UsedUp,
     UsedUpOnAnyNode,
+    UsedUpBySpread,
     NotObserved,
     NotComputable,
     Several,
@@ -55,6 +57,9 @@ impl PdbBlockCause {
             Self::UsedUp => "the PDB runs out of allowed disruptions, since replacements cannot run",
             Self::UsedUpOnAnyNode => {
                 "the PDB runs out of allowed disruptions, and even a new node could not run replacements"
+            }
+            Self::UsedUpBySpread => {
+                "the PDB runs out of allowed disruptions, since a topology spread constraint counts the cordoned node"
             }
             Self::NotObserved => "Kubernetes has not computed the PDB's status yet",
             Self::NotComputable => "Kubernetes cannot count the pods of the PDB",
@@ -83,6 +88,7 @@ impl PdbBlockCause {
             Self::UsedUpOnAnyNode => {
                 "Let the pods run on other nodes, or relax the PDB so that all its pods on one node may be evicted together."
             }
+            Self::UsedUpBySpread => HONOR_TAINTS,
             Self::AtMinimum => {
                 "Raise minReplicas of the HorizontalPodAutoscaler, so that the PDB has a pod to spare."
             }
@@ -255,9 +261,8 @@ impl<'a> PdbIndex<'a> {
 /// The disruptions that one simulated drain has used, on top of the [`PdbIndex`].
 pub(super) struct SimulatedDisruptions<'a> {
     budgets: &'a PdbIndex<'a>,
-    /// By the PDB's position in the index: how many of its healthy pods were evicted without a replacement, and whether an
-    /// additional node would have let one of the replacements run.
-    lost: BTreeMap<usize, (i32, bool)>,
+    /// By the PDB's position in the index: how many of its healthy pods were evicted without a replacement, and why.
+    lost: BTreeMap<usize, (i32, PdbBlockCause)>,
 }
 
 impl<'a> SimulatedDisruptions<'a> {
@@ -273,11 +278,15 @@ impl<'a> SimulatedDisruptions<'a> {
     }
 
     /// Records that the pod is evicted and not replaced.
-    pub(super) fn record_unreplaced(&mut self, pod: &Pod, needs_node: bool) {
+    pub(super) fn record_unreplaced(&mut self, pod: &Pod, cause: PdbBlockCause) {
         if pod_fields::is_ready(pod) {
             for (position, _) in self.budgets.selecting(&pod.metadata) {
-                let lost = self.lost.entry(position).or_default();
-                *lost = (lost.0 + 1, lost.1 || needs_node);
+                let (count, known) = self.lost.entry(position).or_insert((0, cause));
+                *count += 1;
+                // Prefer a cause that has a cure.
+                if *known == PdbBlockCause::UsedUpOnAnyNode {
+                    *known = cause;
+                }
             }
         }
     }
@@ -292,7 +301,11 @@ impl<'a> SimulatedDisruptions<'a> {
             return budgets::rejection(health, &all).map(|_| overlap(&all, namespace));
         }
         let (position, pdb_state) = selecting.pop()?;
-        let (lost, needs_node) = self.lost.get(&position).copied().unwrap_or_default();
+        let (lost, why_lost) = self
+            .lost
+            .get(&position)
+            .copied()
+            .unwrap_or((0, PdbBlockCause::UsedUp));
         let more = i32::from(is_surged) - lost;
         pdb_state.rejection(health, more)?;
         let later = if self.budgets.now > stuck_after(pod) {
@@ -338,12 +351,7 @@ impl<'a> SimulatedDisruptions<'a> {
                 let message = format!(
                     "The PDB {name} runs out of allowed disruptions: the pods that are evicted first get no running replacement."
                 );
-                let cause = if needs_node {
-                    PdbBlockCause::UsedUp
-                } else {
-                    PdbBlockCause::UsedUpOnAnyNode
-                };
-                (Blocks.finding(Check::BudgetUsedUp, message), cause)
+                (Blocks.finding(Check::BudgetUsedUp, message), why_lost)
             }
             _ => {
                 let message = format!("{state} The other pods are missing, unschedulable or failing.");

@@ -34,10 +34,14 @@ pub enum Doubt {
     EphemeralVolume,
     #[error("the pod's claim is being deleted")]
     DeletedClaim,
-    #[error("the pod's PriorityClass may no longer exist")]
-    PriorityClass,
-    #[error("the pod's RuntimeClass may have changed, or no longer exist")]
-    RuntimeClass,
+    #[error("the pod has pod-level resources, to which a LimitRange or a quota may apply other rules")]
+    PodLevelResources,
+    #[error("the defaults of a LimitRange make new pods larger, and the quota may not suffice for all")]
+    LargerDefaults,
+    #[error("the quota does not suffice for the extra pods of all workloads on the node")]
+    SurgesTogether,
+    #[error("another pod of the StatefulSet is stuck or missing")]
+    StuckMember,
     #[error("the StatefulSet has a newer template than the pod")]
     NewerTemplate,
     #[error("another program has to remove the pod's scheduling gate")]
@@ -61,8 +65,10 @@ impl Doubt {
             Self::VolumeZone => "the zone labels of volumes",
             Self::EphemeralVolume => "ephemeral volumes",
             Self::DeletedClaim => "deleted claims",
-            Self::PriorityClass => "PriorityClasses",
-            Self::RuntimeClass => "RuntimeClasses",
+            Self::PodLevelResources => "the admission of pod-level resources",
+            Self::LargerDefaults => "the growth of quota usage from drain to drain",
+            Self::SurgesTogether => "the order of surges",
+            Self::StuckMember => "StatefulSets with a stuck pod",
             Self::NewerTemplate => "templates that no pod runs yet",
             Self::SchedulingGate => "scheduling gates",
         })

@@ -36,6 +36,8 @@ impl Doubt {
             Self::NodePool | Self::Device => {
                 "Add a node first. If your upgrade adds one, run check with --spare-nodes 1."
             }
+            Self::LargerDefaults | Self::SurgesTogether => "Raise the namespace's quota for the drain.",
+            Self::StuckMember => "Repair the StatefulSet's pods, or roll back its update, before you drain.",
             _ => "Make sure that a new pod of the workload can start on another node.",
         };
         let weakened = Warns.finding(check, message).with_remedy(remedy);
@@ -118,8 +120,10 @@ pub(super) fn on_any_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Dou
             .deleted_claims
             .contains(&(namespace.as_str(), name.as_str()))
     };
-    // Kubernetes creates the classes with this prefix, and refuses to delete them.
-    let has_own_priority = |name: &String| !name.is_empty() && !name.starts_with("system-");
+    let has_own_size = spec
+        .resources
+        .iter()
+        .any(|all| all.requests.is_some() || all.limits.is_some());
     first([
         (facts.unread.contains(&UnreadKind::Quotas), Doubt::Quotas),
         (
@@ -136,13 +140,14 @@ pub(super) fn on_any_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Dou
             Doubt::NewerTemplate,
         ),
         (
-            spec.priority_class_name.iter().any(has_own_priority),
-            Doubt::PriorityClass,
+            cluster.stateful_sets.may_not_return(pod, workload),
+            Doubt::StuckMember,
         ),
         (
-            spec.runtime_class_name.iter().any(|name| !name.is_empty()),
-            Doubt::RuntimeClass,
+            has_own_size && cluster.limits.apply_to(pod),
+            Doubt::PodLevelResources,
         ),
+        (cluster.limits.may_outgrow_quota(pod), Doubt::LargerDefaults),
         (
             workload.is_some_and(|one| one.has_scheduling_gates),
             Doubt::SchedulingGate,

@@ -1,7 +1,7 @@
 //! Collects the findings from the simulated drains of all nodes, and merges them into one prediction for each workload. An
 //! *effect* is a finding together with its outcome for the workload.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -12,8 +12,10 @@ use super::lost_pods::LostPods;
 use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
 use super::report::Severity::Warns;
 use super::serving;
-use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradeScenario, WorkloadPrediction, worst};
-use super::upgrader::FindingComparison;
+use super::upgrade::{
+    DrainerKind, EffectMessage, Outages, UpgradeEffect, UpgradeScenario, WorkloadPrediction,
+};
+use super::upgrader::{FindingComparison, has_autoscaler};
 use super::walk::PlanWalk;
 use crate::checks::Check;
 use crate::explain::is_drydock;
@@ -21,6 +23,28 @@ use crate::{budgets, names, pod_fields, pods};
 
 /// The namespace and name of a workload.
 type Key = (String, String);
+
+/// The pods that are not evicted because they block a drain. A pod that only may block comes with the cause of that doubt.
+struct Blockers<'a>(HashSet<(*const Pod, Option<&'a str>)>);
+
+impl<'a> Blockers<'a> {
+    fn among(all: &'a [FindingOutcome<'_>]) -> Self {
+        let blocking = all.iter().filter(|one| {
+            one.outcome <= UpgradeOutcome::MayBlock && !one.finding.check.blocks_after_eviction()
+        });
+        let pods = blocking.map(|one| {
+            let doubt = (one.outcome == UpgradeOutcome::MayBlock).then(|| one.finding.summary());
+            (std::ptr::from_ref(one.pod), doubt)
+        });
+        Self(pods.collect())
+    }
+
+    /// Whether the finding is an outage of a pod that blocks the drain whenever the cause of the outage applies.
+    fn prevent(&self, one: &'a FindingOutcome<'_>) -> bool {
+        let has = |doubt| self.0.contains(&(std::ptr::from_ref(one.pod), doubt));
+        one.outcome.is_outage() && (has(None) || has(Some(one.finding.summary())))
+    }
+}
 
 /// What the drains have found so far.
 pub(super) struct EffectCollector<'a> {
@@ -33,6 +57,7 @@ pub(super) struct EffectCollector<'a> {
     /// started pod works.
     unprobed: BTreeSet<Key>,
     pub(super) assumptions: BTreeSet<Assumption>,
+    pub(super) has_autoscaler: bool,
 }
 
 impl<'a> EffectCollector<'a> {
@@ -42,6 +67,7 @@ impl<'a> EffectCollector<'a> {
             scenario,
             all: BTreeMap::new(),
             unprobed: BTreeSet::new(),
+            has_autoscaler: has_autoscaler(cluster.facts),
             assumptions: cluster
                 .webhooks
                 .names()
@@ -95,18 +121,20 @@ impl<'a> EffectCollector<'a> {
             (DrainerKind::Drydock, columns.with_drydock),
             (DrainerKind::Drydock, faults),
         ] {
-            for judged in all {
-                self.add_one(with, judged);
+            let blockers = Blockers::among(&all);
+            for judged in &all {
+                self.add_one(with, judged.clone(), blockers.prevent(judged));
             }
         }
     }
 
-    fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>) {
+    fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>, is_behind_blocker: bool) {
         let (pod, finding, key) = (judged.pod, judged.finding, self.key(judged.pod));
         // Skip static pods, and the pods of DaemonSets that no drain has evicted so far. Keep the finding that such a pod's
-        // `do-not-disrupt` annotation prevents Karpenter from replacing its node.
+        // `do-not-disrupt` annotation prevents Karpenter from replacing its node, or that it is a Service's last endpoint.
         let is_of_node = pods::is_static(&pod.metadata) || pods::is_daemon_set_pod(&pod.metadata);
-        if is_of_node && !self.all.contains_key(&key) && finding.check != Check::DoNotDisrupt {
+        let matters = matches!(finding.check, Check::DoNotDisrupt | Check::LastEndpoint);
+        if is_of_node && !self.all.contains_key(&key) && !matters {
             return;
         }
         if matches!(
@@ -139,8 +167,10 @@ impl<'a> EffectCollector<'a> {
             is_accepted: (judged.is_warning || judged.outcome != UpgradeOutcome::Unharmed) && is_accepted(),
             message: EffectMessage {
                 text: finding.message,
-                caveat: (with == DrainerKind::KubectlDrain && finding.check.is_blocking_budget())
-                    .then_some(NEVER_BEGUN),
+                caveat: (self.has_autoscaler
+                    && with == DrainerKind::KubectlDrain
+                    && finding.check.is_blocking_budget())
+                .then_some(NEVER_BEGUN),
             },
             remedy: finding.remedy,
             pdbs: budgets
@@ -150,6 +180,8 @@ impl<'a> EffectCollector<'a> {
             nodes: BTreeSet::new(),
             command: finding.command,
             is_warning: judged.is_warning,
+            is_behind_blocker,
+            surge_change: finding.surge_change,
             is_of_drydock: is_drydock(pod),
             doubt: finding.doubt,
         };
@@ -181,16 +213,18 @@ impl<'a> EffectCollector<'a> {
                 .into_iter()
                 .map(|(effect, nodes)| UpgradeEffect { nodes, ..*effect })
                 .collect();
-            let worst = |with| worst(&findings, with);
-            WorkloadPrediction {
+            let mut workload = WorkloadPrediction {
                 namespace,
                 name,
-                kubectl_drain: worst(DrainerKind::KubectlDrain),
-                drydock: worst(DrainerKind::Drydock),
-                after_opt_in: worst(DrainerKind::Drydock),
+                kubectl_drain: UpgradeOutcome::Unharmed,
+                drydock: UpgradeOutcome::Unharmed,
+                after_opt_in: UpgradeOutcome::Unharmed,
+                outages: Outages::default(),
                 opt_in_command: None,
                 findings,
-            }
+            };
+            workload.conclude();
+            workload
         });
         let workloads: Vec<_> = workloads.collect();
         let unprobed: Vec<_> = workloads

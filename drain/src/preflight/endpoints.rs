@@ -1,14 +1,17 @@
 //! Predicts which Services lose their last ready endpoint in a drain. That can happen while their workloads keep other replicas,
 //! as when a Service selects only a database's primary.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::availability::SimulatedEviction;
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
 use super::losses::WorkOutcome;
+use super::outcome::{FindingOutcome, UpgradeOutcome};
+use super::parsed_pod::ParsedPod;
 use super::pod_summary::PodSummary;
 use super::report::Finding;
 use super::report::Severity::Warns;
@@ -17,7 +20,7 @@ use crate::checks::Check;
 use crate::names::truncated;
 use crate::pod_fields;
 use crate::pods::{self, NO_LABELS};
-use crate::services::{CountedService, LabeledPod, counted_for, naming_labels, own_services};
+use crate::services::{CountedService, LabeledPod, counted_for, naming_labels, own_services, served_ports};
 use crate::surge::ReplicaSetOwner;
 
 /// The labels by which a Service can select one pod of a StatefulSet for good.
@@ -42,6 +45,66 @@ fn labeled_pod(pod: &Pod) -> LabeledPod<'_> {
     }
 }
 
+/// Each Service of which a port has no ready endpoints but these pods, with the values that belong to those endpoints.
+fn last_endpoints<'c, 'p, T: Copy>(
+    cluster: &'c IndexedCluster<'_>,
+    pods: impl Iterator<Item = (&'p Pod, T)>,
+) -> Vec<(&'c CountedService, Vec<T>)> {
+    let mut all = BTreeMap::new();
+    for (pod, value) in pods.filter(|(pod, _)| pod_fields::is_ready(pod)) {
+        let ports = served_ports(pod);
+        for (service, ready) in cluster.counted_services(labeled_pod(pod)) {
+            for (port, ready) in ports.iter().filter_map(|port| ready.get_key_value(port)) {
+                let entry = all.entry((&service.namespace, &service.name, port));
+                entry.or_insert((service, *ready, Vec::new())).2.push(value);
+            }
+        }
+    }
+    let lost = all
+        .into_values()
+        .filter(|(_, ready, endpoints)| endpoints.len() >= *ready);
+    lost.map(|(service, _, endpoints)| (service, endpoints)).collect()
+}
+
+/// Warns of the Services whose ready endpoints are all DaemonSet pods or static pods on one node. `pods` are that node's, and
+/// `leaving` those that its drain evicts.
+pub(super) fn lost_with_node<'a>(
+    cluster: &IndexedCluster<'_>,
+    pods: &[&'a ParsedPod],
+    leaving: &[&Pod],
+) -> Vec<FindingOutcome<'a>> {
+    let leaving: HashSet<_> = leaving.iter().copied().map(std::ptr::from_ref).collect();
+    let staying = pods.iter().map(|found| &found.pod).filter(|pod| {
+        (pods::is_daemon_set_pod(&pod.metadata) || pods::is_static(&pod.metadata))
+            && !leaving.contains(&std::ptr::from_ref(*pod))
+    });
+    let mut warnings = Vec::new();
+    for (service, endpoints) in last_endpoints(cluster, staying.map(|pod| (pod, pod))) {
+        let cause = format!(
+            "the Service {} has no other ready endpoint, so it is down while the node reboots or is replaced",
+            truncated(&service.name)
+        );
+        let finding = Warns.finding(
+            Check::LastEndpoint,
+            format!("The pod stays on its node, but {cause}."),
+        );
+        let finding = finding
+            .because(cause)
+            .with_remedy("Run such a pod on a second node.");
+        for pod in endpoints
+            .into_iter()
+            .filter(|pod| counts(cluster, service, pod, None))
+        {
+            warnings.push(FindingOutcome::new(
+                pod,
+                finding.clone(),
+                UpgradeOutcome::Unharmed,
+            ));
+        }
+    }
+    warnings
+}
+
 /// Adds a finding for each Service that goes down. If the pod's workload goes down anyway, its finding in `workloads` names the
 /// Service instead, so that accepting that finding accepts the outage.
 pub(super) fn add_findings<'a>(
@@ -49,15 +112,8 @@ pub(super) fn add_findings<'a>(
     evictions: &[SimulatedEviction<'a>],
     workloads: &mut Vec<(&'a Pod, Finding)>,
 ) {
-    let mut evicted = BTreeMap::<_, (_, _, Vec<&SimulatedEviction<'a>>)>::new();
-    for one in evictions {
-        if one.work == WorkOutcome::None && pod_fields::is_ready(one.pod) {
-            for (service, ready) in cluster.counted_services(labeled_pod(one.pod)) {
-                let entry = evicted.entry((&service.namespace, &service.name));
-                entry.or_insert((service, ready, Vec::new())).2.push(one);
-            }
-        }
-    }
+    let servers = evictions.iter().filter(|one| one.work == WorkOutcome::None);
+    let mut reported = HashSet::new();
     let is_down = |finding: &Finding| finding.check.is_outage() || finding.check == Check::EvictionWebhook;
     let outages = workloads
         .iter()
@@ -66,12 +122,16 @@ pub(super) fn add_findings<'a>(
     let outages: HashMap<_, _> = outages
         .map(|(index, (pod, _))| (std::ptr::from_ref(*pod), index))
         .collect();
-    for (service, ready, endpoints) in evicted.into_values() {
-        if endpoints.len() < ready || keeps_an_endpoint(cluster, service, &endpoints) {
+    for (service, mut endpoints) in last_endpoints(cluster, servers.map(|one| (one.pod, one))) {
+        if keeps_an_endpoint(cluster, service, &endpoints) {
             continue;
         }
         let name = truncated(&service.name);
-        for one in endpoints.into_iter().filter(|one| counts(cluster, service, one)) {
+        endpoints.retain(|one| {
+            counts(cluster, service, one.pod, one.budget)
+                && reported.insert((&service.name, std::ptr::from_ref(one.pod)))
+        });
+        for one in endpoints {
             match outages
                 .get(&std::ptr::from_ref(one.pod))
                 .and_then(|index| workloads.get_mut(*index))
@@ -130,9 +190,8 @@ fn selects_replacement(cluster: &IndexedCluster<'_>, service: &CountedService, p
 }
 
 /// Whether the pod shares its PDB with other members of an operator's application.
-fn is_member(cluster: &IndexedCluster<'_>, one: &SimulatedEviction<'_>) -> bool {
-    one.budget
-        .is_some_and(|budget| cluster.applications.ready(one.pod, budget) > 1)
+fn is_member(cluster: &IndexedCluster<'_>, pod: &Pod, budget: Option<&PodDisruptionBudget>) -> bool {
+    budget.is_some_and(|budget| cluster.applications.ready(pod, budget) > 1)
 }
 
 fn selecting<'c>(cluster: &'c IndexedCluster<'_>, pod: LabeledPod<'_>) -> Vec<&'c CountedService> {
@@ -178,12 +237,16 @@ fn deciding_replicas<'c>(cluster: &'c IndexedCluster<'_>, pod: &'c Pod) -> Vec<&
 }
 
 /// Applies [`counted_for`]. If an operator gives each member a workload of its own, the other members are the siblings.
-fn counts(cluster: &IndexedCluster<'_>, service: &CountedService, one: &SimulatedEviction<'_>) -> bool {
-    let (pod, running) = (labeled_pod(one.pod), &cluster.capacity.pods.index);
-    let mut siblings = deciding_replicas(cluster, one.pod);
-    if let Some(budget) = one
-        .budget
-        .filter(|_| running.replicas(one.pod).len() < 2 && is_member(cluster, one))
+fn counts(
+    cluster: &IndexedCluster<'_>,
+    service: &CountedService,
+    whole: &Pod,
+    budget: Option<&PodDisruptionBudget>,
+) -> bool {
+    let (pod, running) = (labeled_pod(whole), &cluster.capacity.pods.index);
+    let mut siblings = deciding_replicas(cluster, whole);
+    if let Some(budget) =
+        budget.filter(|_| running.replicas(whole).len() < 2 && is_member(cluster, whole, budget))
         && let Some(selector) = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref())
     {
         siblings = running.selected_by(selector, Some(pod.namespace)).collect();
@@ -210,7 +273,9 @@ pub(super) fn is_certain(cluster: &IndexedCluster<'_>, one: &SimulatedEviction<'
 
 /// `None` if a PDB keeps the pod, or if the pod has no controller and is reported as lost for that.
 fn finding(cluster: &IndexedCluster<'_>, service: &str, one: &SimulatedEviction<'_>) -> Option<Finding> {
-    if one.is_blocked_by_budget || (pods::workload(&one.pod.metadata).is_none() && !is_member(cluster, one)) {
+    if one.is_blocked_by_budget
+        || (pods::workload(&one.pod.metadata).is_none() && !is_member(cluster, one.pod, one.budget))
+    {
         return None;
     }
     let remedy = if pods::is_daemon_set_pod(&one.pod.metadata) {

@@ -142,6 +142,8 @@ impl<'a> LostPods<'a> {
         let (lost, _) = counted(key.as_ref().and_then(|key| self.of_workloads.get(key)));
         let is_member = budget.is_some_and(|budget| cluster.applications.ready(pod, budget) > lost);
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
+        let is_limited = budget.is_some_and(|budget| allowed(budget) < lost)
+            || (runs_hooks && record.group_limits.iter().any(|(limit, _)| *limit < lost));
         let mut judged = Vec::new();
         if cause.is_none() {
             let outcome = match operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads) {
@@ -152,7 +154,7 @@ impl<'a> LostPods<'a> {
                 _ => UpgradeOutcome::Down,
             };
             judged.push(FindingOutcome::new(pod, stranded(cluster, pod), outcome));
-        } else if is_down && lost > 1 {
+        } else if is_down && lost > 1 && !is_limited {
             // The drain of a single replica reports its outage already.
             let finding = Warns.finding(
                 Check::AllReplicas,

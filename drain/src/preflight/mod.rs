@@ -15,6 +15,7 @@ mod capacity;
 pub mod check;
 mod cluster;
 mod counted;
+mod defaults;
 mod disruptions;
 mod doubt;
 mod doubts;
@@ -52,6 +53,8 @@ mod scope;
 mod serving;
 mod shared_claims;
 mod simulation;
+mod stateful_sets;
+mod surge_advice;
 mod surge_outcome;
 mod termination;
 mod upgrade;
@@ -74,7 +77,7 @@ pub use self::parsed_pod::ParsedPod;
 pub use self::pod_summary::{PackedPod, PodPacker, PodSummary};
 pub use self::protected::{ProtectedPod, protected_pods};
 use self::report::FindingCollector;
-pub use self::report::{Finding, Severity};
+pub use self::report::{Finding, Severity, SurgeChange};
 use self::scope::{SchedulingOrder, SimulatedDrain};
 pub use crate::checks::Check;
 use crate::plan::DrainRules;
@@ -100,6 +103,12 @@ pub struct Prediction {
     pub nodes: BTreeMap<String, DrainPodCounts>,
     /// Sorted by node. Within a node, the findings that block the drain come first.
     pub findings: Vec<Finding>,
+}
+
+/// Adds the advice to opt in to surges to `present`, the prediction for `facts`, for the workloads that a second prediction shows
+/// to be unharmed afterwards. `facts` is unchanged afterwards.
+pub fn advise_surges(facts: &mut ClusterFacts, now: Timestamp, present: &mut Prediction) {
+    surge_advice::for_drain(facts, &mut present.findings, |facts| predict(facts, now).findings);
 }
 
 /// Predicts the drain.

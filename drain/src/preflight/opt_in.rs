@@ -3,7 +3,7 @@
 //! Nothing here judges a workload by rules of its own. The upgrade is predicted again, as if the proposed commands had been run,
 //! so the promise is what `kubectl drydock check` says afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
@@ -11,20 +11,68 @@ use super::assumptions::Assumption;
 use super::check::predict;
 use super::facts::ClusterFacts;
 use super::outcome::UpgradeOutcome;
+use super::report::SurgeChange;
+use super::surge_advice::{self, Changes, Key, trial};
 use super::upgrade::{DrainerKind, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction};
 use crate::checks::Check;
-use crate::surge::NoSurgeReason;
 
 /// How often the upgrade is predicted again at most. Each round drops the workloads that an opt-in has not helped, which can
 /// change the room that is left for the others. One or two rounds are the rule.
 const MAX_ROUNDS: usize = 5;
 
 /// The command that opts in a workload, by the workload's namespace and name.
-type Commands = BTreeMap<(String, String), String>;
+type Commands = BTreeMap<Key, String>;
 
-/// Adds the commands that opt workloads in to `present`, the prediction for `facts`, and the outcomes after those commands.
-/// `facts` is unchanged afterwards.
+/// Adds the advice to opt in to `present`, the prediction for `facts`. Unless that is for a NodeRollout, also adds the commands
+/// that opt workloads in, and the outcomes after those commands. `facts` is unchanged afterwards.
 pub fn propose(
+    facts: &mut ClusterFacts,
+    scenario: &UpgradeScenario,
+    now: Timestamp,
+    present: &mut UpgradePrediction,
+) {
+    if !scenario.is_rollout {
+        add_commands(facts, scenario, now, present);
+    }
+    let mut changes = Changes::new();
+    for workload in present
+        .workloads
+        .iter()
+        .filter(|one| one.opt_in_command.is_none())
+    {
+        let noted = workload.findings.iter().filter(|one| !one.is_accepted);
+        // The commands have had their own trial.
+        let untried = noted.filter_map(|one| one.surge_change).max();
+        let untried = untried.filter(|change| scenario.is_rollout || *change != SurgeChange::OnlyOptIn);
+        changes.extend(untried.map(|change| (key(workload), change)));
+    }
+    changes.retain(|key, _| surge_advice::is_worth_trying(facts, key));
+    let mut helped = BTreeSet::new();
+    if !changes.is_empty() {
+        let after = trial(facts, &changes, |facts| predict(facts, scenario, now));
+        helped.extend(after.workloads.iter().filter(|one| is_helped(one)).map(key));
+    }
+    for workload in &mut present.workloads {
+        let own = key(workload);
+        let confirmed = match workload.opt_in_command {
+            Some(_) => Some(SurgeChange::OnlyOptIn),
+            None => changes.get(&own).copied().filter(|_| helped.contains(&own)),
+        };
+        for one in workload.findings.iter_mut().filter(|one| !one.is_accepted) {
+            match (one.surge_change, confirmed) {
+                (Some(_), Some(change)) => {
+                    one.remedy = Some(surge_advice::remedy(facts, &own, change, one.check))
+                }
+                (Some(SurgeChange::OnlyOptIn), None) => {
+                    surge_advice::explain_refusal(facts, &own, &mut one.message.text, &mut one.cause);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn add_commands(
     facts: &mut ClusterFacts,
     scenario: &UpgradeScenario,
     now: Timestamp,
@@ -38,9 +86,8 @@ pub fn propose(
         if commands.is_empty() {
             return;
         }
-        facts.workloads.set_opt_in(commands.keys(), true);
-        let after = predict(facts, scenario, now);
-        facts.workloads.set_opt_in(commands.keys(), false);
+        let changes = commands.keys().map(|key| (key.clone(), SurgeChange::OnlyOptIn));
+        let after = trial(facts, &changes.collect(), |facts| predict(facts, scenario, now));
         let mut is_final = true;
         for one in after.workloads.iter().filter(|one| !is_helped(one)) {
             // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
@@ -52,7 +99,7 @@ pub fn propose(
     }
 }
 
-fn key(workload: &WorkloadPrediction) -> (String, String) {
+fn key(workload: &WorkloadPrediction) -> Key {
     (workload.namespace.clone(), workload.name.clone())
 }
 
@@ -76,9 +123,7 @@ fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String
         return None;
     }
     let summary = facts.workloads.get(&workload.namespace, &workload.name)?;
-    let namespace = facts.namespaces.get(&workload.namespace).map(|one| &one.metadata);
-    let selected = summary.surge_opt_in(facts.surge, facts.surges_rollouts, false, namespace)?;
-    matches!(selected, Err(NoSurgeReason::NotAnnotated(_))).then(|| summary.opt_in_command())?
+    surge_advice::lacks_opt_in(facts, &key(workload)).then(|| summary.opt_in_command())?
 }
 
 fn is_unchanged(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool {
@@ -87,9 +132,13 @@ fn is_unchanged(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool
     found.is_ok_and(|index| all.get(index) == Some(after))
 }
 
-/// Whether a surge keeps the workload unharmed, and puts no second writer on a volume that only its pods show.
+/// Whether a surge keeps the workload unharmed, and nothing speaks against it.
 fn is_helped(workload: &WorkloadPrediction) -> bool {
-    !is_harmed(workload) && has(workload, Check::Surged) && !has(workload, Check::SharedVolume)
+    let is_ruled_out = workload
+        .findings
+        .iter()
+        .any(|one| surge_advice::rules_out_advice(one.check));
+    !is_harmed(workload) && has(workload, Check::Surged) && !is_ruled_out
 }
 
 /// Copies the outcomes from `after`, with the warnings and the assumptions on which they depend.
@@ -100,7 +149,7 @@ fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut co
         let Some(promised) = promised.remove(&key(workload)) else {
             continue;
         };
-        workload.after_opt_in = promised.drydock;
+        (workload.after_opt_in, workload.outages.after_opt_in) = (promised.drydock, promised.outages.drydock);
         workload.opt_in_command = commands.remove(&key(workload));
         if workload.opt_in_command.is_some() {
             let is_caveat = |one: &UpgradeEffect| {

@@ -29,7 +29,7 @@ use crate::{pod_fields, surge};
 pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to drain a node while a PDB of its pods allows no disruption, so Drydock's eviction bridge cannot help there.";
 
 /// What an upgrade does to a workload, from worst to best.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum UpgradeOutcome {
     /// The workload keeps a drain from finishing.
     Blocks,
@@ -41,10 +41,17 @@ pub enum UpgradeOutcome {
     /// The workload may go down, depending for example on the scheduler, a webhook, or an assumption.
     MayGoDown,
     /// The workload neither blocks a drain nor goes down.
+    #[default]
     Unharmed,
 }
 
 impl UpgradeOutcome {
+    /// Whether the workload goes down, or may.
+    #[must_use]
+    pub const fn is_outage(self) -> bool {
+        matches!(self, Self::Down | Self::MayGoDown)
+    }
+
     pub(super) const fn uncertain(self) -> Self {
         match self {
             Self::Blocks | Self::MayBlock => Self::MayBlock,
@@ -122,7 +129,7 @@ impl<'a> OutcomePredictor<'a> {
         for (pod, finding) in &walk.findings {
             let (pod, mut finding) = (*pod, finding.clone());
             let step = evictions.get(&id(pod)).copied();
-            let comes_back = matches!(finding.check, Check::ComesBack | Check::ToleratesEverything);
+            let comes_back = finding.check.is_about_cordon();
             let upgrader = self.cluster.capacity.node_of(pod).and_then(upgrader_of);
             let awaits_empty_node = upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node);
             // Skip the findings that do not apply to a drain without Drydock. kubectl drain ignores do-not-evict annotations and
@@ -213,6 +220,7 @@ impl<'a> OutcomePredictor<'a> {
             | Check::ControllerDown
             | Check::Cordoned
             | Check::DaemonSetPod
+            | Check::DataStore
             | Check::Deadline
             | Check::Detached
             | Check::EmptyDir

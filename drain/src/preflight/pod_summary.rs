@@ -1,13 +1,14 @@
 //! Compact forms of the pods of a whole cluster. A parsed pod takes about 20 KiB, so a pod is kept parsed only while its drain is
 //! being simulated.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::defaults::DEFAULTED;
 use super::parsed_pod::ParsedPod;
 use super::resources::{Amounts, priority, requests};
 use crate::budgets::EvictionHealth;
@@ -16,6 +17,7 @@ use crate::placement::claims;
 use crate::pods::{MIRROR_ANNOTATION, NO_LABELS};
 use crate::readiness::stuck_after;
 use crate::scheduling_gate::GATE;
+use crate::services::served_ports;
 use crate::surge::{self, DETACHED_KEY};
 use crate::{busy, pod_fields, trim};
 
@@ -27,8 +29,8 @@ pub struct PodSummary {
     pub name: Box<str>,
     /// The name of its node; empty before the pod is scheduled.
     pub node: Box<str>,
-    /// The pod's namespace, labels and owners, and whether it is terminating, static, or detached from its ReplicaSet by a surge.
-    /// Consecutive pods with equal metadata share one allocation.
+    /// The pod's namespace, labels and owners, and whether it is terminating, static, detached from its ReplicaSet by a surge, or
+    /// sized by a `LimitRange`. Consecutive pods with equal metadata share one allocation.
     pub metadata: Arc<ObjectMeta>,
     /// Whether it has ended.
     pub is_terminal: bool,
@@ -38,6 +40,8 @@ pub struct PodSummary {
     pub(super) requests: Arc<Amounts>,
     /// The terms of its required anti-affinity. Consecutive pods with equal terms share one allocation.
     pub(super) anti_affinity: Option<Arc<[PodAffinityTerm]>>,
+    /// Its [`served_ports`]. Consecutive pods with equal ports share one allocation.
+    pub(super) ports: Arc<BTreeSet<String>>,
     pub(super) health: EvictionHealth,
     pub(super) is_ready: bool,
     pub(super) is_pending: bool,
@@ -117,6 +121,7 @@ pub struct PodPacker {
     texts: TextPacker,
     last: Arc<ObjectMeta>,
     last_anti_affinity: Option<Arc<[PodAffinityTerm]>>,
+    last_ports: Arc<BTreeSet<String>>,
     requests: HashSet<Arc<Amounts>>,
 }
 
@@ -139,7 +144,7 @@ impl PodPacker {
             owner_references: whole.owner_references.clone(),
             deletion_timestamp: whole.deletion_timestamp.clone(),
             annotations: trim::entries(whole.annotations.as_ref(), |key| {
-                [DETACHED_KEY, MIRROR_ANNOTATION].contains(&key)
+                [DETACHED_KEY, MIRROR_ANNOTATION, DEFAULTED].contains(&key)
             }),
             uid: whole
                 .uid
@@ -152,6 +157,10 @@ impl PodPacker {
         }
         if self.last_anti_affinity.as_deref() != anti_affinity_terms(pod) {
             self.last_anti_affinity = anti_affinity_terms(pod).map(Arc::from);
+        }
+        let ports = served_ports(pod);
+        if *self.last_ports != ports {
+            self.last_ports = Arc::new(ports);
         }
         let requests = requests(pod);
         let requests = self
@@ -174,6 +183,7 @@ impl PodPacker {
             priority: priority(pod),
             requests,
             anti_affinity: self.last_anti_affinity.clone(),
+            ports: Arc::clone(&self.last_ports),
             health: EvictionHealth::of(pod),
             is_ready: pod_fields::is_ready(pod),
             is_pending: pod_fields::phase(pod) == "Pending",

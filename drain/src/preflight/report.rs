@@ -24,6 +24,17 @@ pub enum Severity {
     Notes,
 }
 
+/// What a workload has to change, besides opting in, to get a surge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SurgeChange {
+    /// Nothing.
+    OnlyOptIn,
+    /// It has to allow an extra pod.
+    MaxSurge,
+    /// It has to replace the strategy `Recreate`.
+    RollingUpdate,
+}
+
 /// A problem or a notable fact that a drain will run into.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -51,6 +62,9 @@ pub struct Finding {
     /// Set if the finding holds only if a replacement cannot start, and that is unknown.
     #[serde(skip)]
     pub doubt: Option<Doubt>,
+    /// The change that might remove the cause. It becomes the remedy only after a second prediction has confirmed that.
+    #[serde(skip)]
+    pub surge_change: Option<SurgeChange>,
 }
 
 impl Severity {
@@ -67,6 +81,7 @@ impl Severity {
             cause: String::new(),
             remedy: None,
             doubt: None,
+            surge_change: None,
         }
     }
 }

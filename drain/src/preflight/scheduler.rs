@@ -4,7 +4,7 @@
 //! of all nodes. A *spare* is a node that an upgrade adds. In a *surge*, the replacement starts while the old pod still runs.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -46,6 +46,9 @@ pub(super) enum Unschedulable {
     Spread,
     #[error("the other nodes lack free {0}")]
     Resource(String),
+    /// A node would fit if the topology spread honored taints.
+    #[error("{0}")]
+    CountsCordoned(String),
     #[error("{0}")]
     Doubted(Doubt),
 }
@@ -214,6 +217,8 @@ pub(super) struct ReplacementScheduler<'a> {
     last_search: RefCell<Option<Search>>,
     pub(super) contended: RefCell<ContendedResources>,
     pub(super) doubts: RefCell<Doubts>,
+    /// The pods whose surges do not fit into a quota together.
+    pub(super) competing: HashSet<*const Pod>,
 }
 
 impl<'a> ReplacementScheduler<'a> {
@@ -237,6 +242,7 @@ impl<'a> ReplacementScheduler<'a> {
             last_search: RefCell::default(),
             contended: RefCell::default(),
             doubts: RefCell::default(),
+            competing: HashSet::new(),
         }
     }
 
@@ -332,7 +338,9 @@ impl<'a> ReplacementScheduler<'a> {
             Destination::Unknown => Some(Doubt::Room),
             Destination::OtherScheduler => Some(Doubt::OtherScheduler),
         };
+        let competes = is_surge && self.competing.contains(&std::ptr::from_ref(pod));
         if let Some(doubt) = doubt
+            .or_else(|| competes.then_some(Doubt::SurgesTogether))
             .or_else(of_destination)
             .or_else(|| doubts::on_any_node(self.cluster, pod))
         {
@@ -395,7 +403,7 @@ impl<'a> ReplacementScheduler<'a> {
         nodes.sort_unstable();
         let layout = self.nodes.layout(&view, &sample, is_surge);
         let others = layout.iter().flat_map(|layout| &layout.pods).copied();
-        let attempt = Attempt {
+        let mut attempt = Attempt {
             pod,
             needed,
             view: &view,
@@ -411,6 +419,15 @@ impl<'a> ReplacementScheduler<'a> {
         match self.first_fit(&attempt, &neighbors) {
             Err(_) if neighbors.follow_moving_target() => {
                 Ok((self.first_fit(&attempt, &neighbors)?, Some(Doubt::MovingNeighbor)))
+            }
+            Err(cause)
+                if cause >= Unschedulable::Spread
+                    && let Some((layout, (honoring, clause))) =
+                        layout.as_ref().zip(constraints.honoring_taints()) =>
+            {
+                attempt.topology = Topology::new(&honoring, &pod.metadata, layout);
+                let fit = self.first_fit(&attempt, &neighbors);
+                Err(fit.map_or(cause, |_| Unschedulable::CountsCordoned(clause)))
             }
             placed => Ok((placed?, None)),
         }

@@ -11,7 +11,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use super::admission::QuotaAdmission;
 use super::availability::{LastingLoss, SimulatedEviction, with_surge_advice};
 use super::cluster::IndexedCluster;
-use super::disruptions::SimulatedDisruptions;
+use super::disruptions::{PdbBlockCause, SimulatedDisruptions};
 use super::hooks::SimulatedHooks;
 use super::losses::WorkOutcome;
 use super::parsed_pod::ParsedPod;
@@ -22,14 +22,14 @@ use super::scheduler::{Destination, ReplacementScheduler, Unschedulable, is_tied
 use super::scope::SimulatedDrain;
 use super::serving::serving_workload;
 use super::surge_outcome::{
-    SimulatedReplicas, SurgeContext, SurgeOutcome, ignored_raise, invalid_annotations,
+    SimulatedReplicas, SurgeContext, SurgeOutcome, data_store, ignored_raise, invalid_annotations,
 };
 use super::{budget_advice, doubts, losses, pinned, pools, termination};
 use crate::checks::Check;
 use crate::interceptors::DeclaredInterceptors;
 use crate::leaves_last::TIED;
 use crate::pods::{self, CordonBypass};
-use crate::surge::{self, NoSurgeReason};
+use crate::surge::{self, HONOR_TAINTS, NoSurgeReason};
 use crate::{names, operators, pod_fields, role, shell, wait_hooks};
 
 const REMOVE_NODE_NAME: &str = "Remove nodeName from the workload's pod template.";
@@ -80,6 +80,28 @@ impl<'a> Simulation<'a> {
             by_node,
             evictions: Vec::new(),
         }
+    }
+
+    /// Finds the surges that fit into a quota alone, but not together. A drain starts them at about the same time.
+    pub(super) fn add_up_surges<'t>(
+        &mut self,
+        pods: impl Iterator<Item = (&'a ParsedPod, &'t DeclaredInterceptors)>,
+    ) {
+        let surged = pods.filter(|(found, declared)| {
+            !self.drain.is_plain
+                && self.cluster.limits.has_quota(&found.pod)
+                && self.surge_context(found).would_surge(found, declared)
+                && self.admission.rejection(&found.pod, true).is_none()
+        });
+        let at_once = |found| {
+            self.cluster
+                .facts
+                .surging_deployment(found)
+                .map_or(1, |(one, _)| one.max_surge.max(1))
+        };
+        self.scheduler.competing = self
+            .admission
+            .competing(surged.map(|(found, _)| (&found.pod, at_once(found))));
     }
 
     pub(super) fn evict(
@@ -253,7 +275,10 @@ impl<'a> Simulation<'a> {
         findings.extend(losses::on_node(cluster, pod));
         if !self.drain.is_plain {
             findings.extend(surge_outcome.findings(pod, cluster.service_of(pod)));
-            findings.extend(losses::shared_claim(cluster, pod).filter(|_| surge_outcome.is_surged()));
+            if surge_outcome.is_surged() {
+                findings.extend(losses::shared_claim(cluster, pod));
+                findings.extend(data_store(cluster.facts, pod));
+            }
             findings.extend(invalid_annotations(cluster.facts, pod));
         }
         (findings, work)
@@ -282,8 +307,9 @@ impl<'a> Simulation<'a> {
                     .with_command(rejection.finding.command),
             );
         }
+        let is_about_spread = rejection.cause == PdbBlockCause::UsedUpBySpread;
         let mut finding = budget_advice::finding(self.cluster, pod, rejection, has_capacity);
-        if self.disruptions.check(pod, true).is_none() {
+        if !is_about_spread && self.disruptions.check(pod, true).is_none() {
             finding = with_surge_advice(self.cluster, pod, surge_outcome, finding);
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
@@ -314,10 +340,9 @@ impl<'a> Simulation<'a> {
         Some(finding)
     }
 
-    /// Records that the pod is evicted, and that no replacement runs. `needs_node` says whether an extra node might let a
-    /// replacement run.
-    fn record_unreplaced(&mut self, pod: &'a Pod, cause: String, needs_node: bool) {
-        self.disruptions.record_unreplaced(pod, needs_node);
+    /// Records that the pod is evicted, and that no replacement runs. `for_pdb` is the cause to report if that uses up the pod's PDB.
+    fn record_unreplaced(&mut self, pod: &'a Pod, cause: String, for_pdb: PdbBlockCause) {
+        self.disruptions.record_unreplaced(pod, for_pdb);
         self.hooks.record_unreplaced(pod);
         self.scheduler.remove(pod);
         if let Some(key) = serving_workload(pod) {
@@ -343,7 +368,7 @@ impl<'a> Simulation<'a> {
         let Some(workload) = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata))
         else {
             if is_evicted {
-                self.record_unreplaced(pod, String::new(), false);
+                self.record_unreplaced(pod, String::new(), PdbBlockCause::UsedUpOnAnyNode);
             }
             return None;
         };
@@ -351,7 +376,7 @@ impl<'a> Simulation<'a> {
             let message = format!("A replacement for {workload} cannot be created: {cause}.");
             if is_evicted {
                 self.admission.free(pod);
-                self.record_unreplaced(pod, cause, false);
+                self.record_unreplaced(pod, cause, PdbBlockCause::UsedUpOnAnyNode);
             }
             return Some(
                 Warns
@@ -366,11 +391,12 @@ impl<'a> Simulation<'a> {
         match &capacity {
             Ok(destination) if is_evicted => self.scheduler.put(pod, *destination),
             Err(cause) if is_evicted && comes_back.is_none() => {
-                self.record_unreplaced(
-                    pod,
-                    cause.to_string(),
-                    !is_tied_to_node(&self.cluster.capacity, pod),
-                );
+                let for_pdb = match cause {
+                    Unschedulable::CountsCordoned(_) => PdbBlockCause::UsedUpBySpread,
+                    _ if is_tied_to_node(&self.cluster.capacity, pod) => PdbBlockCause::UsedUpOnAnyNode,
+                    _ => PdbBlockCause::UsedUp,
+                };
+                self.record_unreplaced(pod, cause.to_string(), for_pdb);
             }
             _ => {}
         }
@@ -396,6 +422,9 @@ impl<'a> Simulation<'a> {
                             "kubectl describe {}",
                             shell::object("pvc", &claim, pod_fields::namespace(pod))
                         ))
+                    }
+                    Unschedulable::CountsCordoned(_) => {
+                        Warns.finding(Check::NoRoom, message).with_remedy(HONOR_TAINTS)
                     }
                     _ => Warns.finding(Check::NoRoom, message),
                 };

@@ -148,6 +148,22 @@ pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Findin
         .collect()
 }
 
+/// Warns if the surged pod's workload looks like a data store.
+pub(super) fn data_store(facts: &ClusterFacts, pod: &Pod) -> Option<Finding> {
+    let workload = facts.workloads.of(pod).filter(|one| one.is_data_store)?;
+    let message = format!(
+        "{} has the port of a data store. While a replacement starts first (a surge), each pod answers from data of its own.",
+        workload.name
+    );
+    let remedy = "Unless the pods share their data, annotate the workload with evictionrequest.coordination.k8s.io/surge=false.";
+    let finding = Warns.finding(Check::DataStore, message).with_remedy(remedy);
+    Some(
+        finding.because(
+            "a surged workload looks like a data store, whose second pod answers from data of its own",
+        ),
+    )
+}
+
 fn names_hpa(declared: &DeclaredInterceptors) -> bool {
     declared
         .interceptors

@@ -7,6 +7,7 @@ use crate::surge::{SURGE_ANNOTATION, SurgeMode};
 use crate::workloads::Workloads;
 use crate::{pods, trim};
 
+mod advice;
 mod argo;
 mod check;
 mod dice;
@@ -107,12 +108,16 @@ impl Scene {
     }
 
     fn predict(&self) -> Prediction {
-        self.verdict(|facts| predict(facts, NOW.parse().unwrap()))
+        self.verdict(|facts| {
+            let mut prediction = predict(facts, NOW.parse().unwrap());
+            advise_surges(facts, NOW.parse().unwrap(), &mut prediction);
+            prediction
+        })
     }
 
     /// Runs `judge` on the scene. Also asserts that the result stays the same if the objects are trimmed, as the kubectl plugin
     /// trims them to save memory.
-    fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&ClusterFacts) -> T) -> T {
+    fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&mut ClusterFacts) -> T) -> T {
         let (mut whole, mut trimmed) = (self.facts(), self.facts());
         for (resident, pod) in whole.all_pods.iter_mut().zip(self.0["pods"].as_array().unwrap()) {
             resident.metadata = std::sync::Arc::new(typed(pod["metadata"].clone()));
@@ -124,8 +129,8 @@ impl Scene {
         for budget in &mut trimmed.budgets {
             trim::metadata(&mut budget.metadata);
         }
-        let verdict = judge(&trimmed);
-        assert_eq!(verdict, judge(&whole));
+        let verdict = judge(&mut trimmed);
+        assert_eq!(verdict, judge(&mut whole));
         verdict
     }
 

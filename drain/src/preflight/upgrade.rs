@@ -9,7 +9,7 @@ use super::accepted::Ignore;
 use super::assumptions::Assumption;
 use super::doubt::Doubt;
 use super::outcome::UpgradeOutcome;
-use super::report::Finding;
+use super::report::{Finding, SurgeChange};
 use super::upgrader::BridgeSettings;
 use crate::checks::Check;
 
@@ -44,6 +44,7 @@ pub enum DrainerKind {
 
 /// One effect of the upgrade on a workload: a finding, its outcome, and the nodes whose drains cause it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct UpgradeEffect {
     /// Whether the effect occurs with plain evictions or with Drydock.
     pub with: DrainerKind,
@@ -72,6 +73,12 @@ pub struct UpgradeEffect {
     /// Whether the effect deserves a warning, although it neither blocks a drain nor takes the workload down.
     #[serde(skip)]
     pub is_warning: bool,
+    /// Whether this is an outage that does not happen while the drain is blocked, since the blocker keeps the pod running.
+    #[serde(skip)]
+    pub is_behind_blocker: bool,
+    /// See [`Finding::surge_change`].
+    #[serde(skip)]
+    pub surge_change: Option<SurgeChange>,
     /// Whether the workload's pod is labeled as a part of Drydock. Anybody can set that label, so it must not change an outcome.
     #[serde(skip)]
     pub is_of_drydock: bool,
@@ -112,6 +119,9 @@ pub struct WorkloadPrediction {
     pub drydock: UpgradeOutcome,
     /// Like `drydock`, once the `opt_in_command` of every workload has been run.
     pub after_opt_in: UpgradeOutcome,
+    /// Whether the workload goes down. Each of the three outcomes above hides that if the workload also blocks a drain, or may.
+    #[serde(skip)]
+    pub outages: Outages,
     /// The shell command that opts the workload in to surges, if that leaves it unharmed as long as its replacements start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub opt_in_command: Option<String>,
@@ -120,17 +130,44 @@ pub struct WorkloadPrediction {
     pub findings: Vec<UpgradeEffect>,
 }
 
-impl WorkloadPrediction {
-    /// The worst outcome in one column, among the effects that the user has not accepted.
-    #[must_use]
-    pub fn worst(&self, with: DrainerKind) -> UpgradeOutcome {
-        worst(&self.findings, with)
-    }
+/// For each outcome of a [`WorkloadPrediction`], the worst outage, or `Unharmed`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "named after the outcomes")]
+pub struct Outages {
+    pub kubectl_drain: UpgradeOutcome,
+    pub drydock: UpgradeOutcome,
+    pub after_opt_in: UpgradeOutcome,
 }
 
-pub(super) fn worst(sorted: &[UpgradeEffect], with: DrainerKind) -> UpgradeOutcome {
-    let first = sorted.iter().find(|one| one.with == with && !one.is_accepted);
-    first.map_or(UpgradeOutcome::Unharmed, |one| one.outcome)
+impl WorkloadPrediction {
+    /// Sorts the findings, and derives the outcomes from them, as if no opt-in were proposed.
+    pub fn conclude(&mut self) {
+        self.findings.sort();
+        let [plain, ours] = [DrainerKind::KubectlDrain, DrainerKind::Drydock].map(|with| {
+            let mut counted = self
+                .findings
+                .iter()
+                .filter(|one| one.with == with && !one.is_accepted);
+            let worst = counted.clone().next().map_or_default(|one| one.outcome);
+            let outage = counted
+                .find(|one| one.outcome.is_outage() && (one.outcome == worst || !one.is_behind_blocker));
+            (worst, outage.map_or_default(|one| one.outcome))
+        });
+        (self.kubectl_drain, self.outages.kubectl_drain) = plain;
+        (self.drydock, self.outages.drydock) = ours;
+        (self.after_opt_in, self.outages.after_opt_in) = ours;
+        self.opt_in_command = None;
+    }
+
+    /// Whether the workload has this outcome. It can have two: one about blocking, and one about going down.
+    #[must_use]
+    pub fn has(&self, with: DrainerKind, outcome: UpgradeOutcome) -> bool {
+        match with {
+            DrainerKind::KubectlDrain => [self.kubectl_drain, self.outages.kubectl_drain],
+            DrainerKind::Drydock => [self.drydock, self.outages.drydock],
+        }
+        .contains(&outcome)
+    }
 }
 
 /// What an upgrade will do.
@@ -153,6 +190,9 @@ pub struct UpgradePrediction {
     /// The doubts on which an outcome depends, before or after the opt-ins.
     #[serde(skip)]
     pub doubts: BTreeSet<Doubt>,
+    /// Whether there is a sign of Karpenter or Cluster Autoscaler.
+    #[serde(skip)]
+    pub has_autoscaler: bool,
 }
 
 impl UpgradePrediction {

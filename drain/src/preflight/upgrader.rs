@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::budget_advice::operator_that_may_relax;
 use super::cluster::IndexedCluster;
+use super::facts::ClusterFacts;
 use super::late_surges::{LateSurge, late_surges};
 use super::losses;
 use super::outcome::{FindingOutcome, UpgradeOutcome};
@@ -24,6 +25,7 @@ use crate::checks::Check;
 use crate::karpenter::{self, DO_NOT_DISRUPT};
 use crate::node_drain::drainers::OnBlockingPdb;
 use crate::node_drain::{DeadlineSetting, upgrader_of};
+use crate::nodes::AUTOSCALER_TAINT;
 use crate::self_test::BridgeFailure;
 use crate::surge::{annotation, scaled};
 use crate::{pod_fields, pods, role, times};
@@ -78,6 +80,9 @@ impl BridgeSettings {
         if let Some(upgrader) = upgrader {
             comparison.restore_blocking_pdb_findings(cluster, upgrader.on_blocking_pdb);
         }
+        if !upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node) {
+            comparison.disregard_returning_pods();
+        }
         if let Some(deadline) = node.and_then(|node| self.deadline_on(node)) {
             let bridged: Vec<_> = steps.iter().filter(|step| !is_left_out(step.pod)).collect();
             comparison.end_waits(deadline, late_surges(cluster, drain, &bridged, deadline));
@@ -102,6 +107,27 @@ impl FindingComparison<'_> {
             .filter(|judged| has(judged))
             .map(|judged| id(judged.pod))
             .collect()
+    }
+
+    /// Corrects the findings for a drainer that does not wait for a replacement that lands on the cordoned node. Such a pod blocks
+    /// nothing. But it stops with the node, so its surge may be in vain.
+    fn disregard_returning_pods(&mut self) {
+        let surged = self.pods_with(|judged| judged.finding.check == Check::Surged);
+        let outages = self
+            .without_drydock
+            .iter()
+            .filter(|judged| judged.outcome.is_outage());
+        let at_risk = &surged & &outages.map(|judged| id(judged.pod)).collect();
+        for judged in &mut self.with_drydock {
+            if judged.finding.check.is_about_cordon() {
+                let outcome = if at_risk.contains(&id(judged.pod)) {
+                    UpgradeOutcome::MayGoDown
+                } else {
+                    UpgradeOutcome::Unharmed
+                };
+                *judged = FindingOutcome::new(judged.pod, judged.finding.clone(), outcome);
+            }
+        }
     }
 
     /// Corrects the findings for the upgrade's deadline. To meet the deadline, the bridge stops delaying evictions. So a pod
@@ -137,7 +163,7 @@ impl FindingComparison<'_> {
     }
 
     /// Reports the work of pods with a do-not-evict annotation as killed: Drydock's own drains can wait for such pods, but
-    /// `kubectl drain` and a provider's upgrade do not. Karpenter waits only for its own annotation.
+    /// `kubectl drain` and a provider's upgrade do not. Karpenter waits only for its own annotation, and does so without Drydock too.
     fn report_annotated_work_as_killed(&mut self, is_karpenter: bool, now: Timestamp) {
         let is_awaited = |judged: &FindingOutcome<'_>| {
             judged.finding.check == Check::BusyPod
@@ -154,6 +180,10 @@ impl FindingComparison<'_> {
                 )
         };
         self.with_drydock.retain(|judged| !is_awaited(judged));
+        let spared =
+            &self.pods_with(|judged| judged.finding.check == Check::BusyPod) - &self.pods_with(is_down);
+        self.without_drydock
+            .retain(|judged| !(spared.contains(&id(judged.pod)) && is_killed(judged)));
         for judged in self
             .without_drydock
             .iter()
@@ -237,9 +267,18 @@ fn is_active(pod: &Pod) -> bool {
     !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none()
 }
 
+/// The findings for the pods that keep Karpenter from beginning to drain the node.
+pub(super) fn karpenter_blockers<'a>(
+    cluster: &IndexedCluster<'_>,
+    node: &Node,
+    pods: &[&'a ParsedPod],
+) -> Vec<FindingOutcome<'a>> {
+    [never_disrupted(node, pods), never_cordoned(cluster, node, pods)].concat()
+}
+
 /// Finds a deadlock: the pod's operator relaxes the PDB only after a cordon, but Karpenter normally does not cordon a node while
 /// a PDB of its pods allows no disruption.
-pub(super) fn never_cordoned<'a>(
+fn never_cordoned<'a>(
     cluster: &IndexedCluster<'_>,
     node: &Node,
     found: &[&'a ParsedPod],
@@ -275,7 +314,7 @@ pub(super) fn never_cordoned<'a>(
 
 /// Findings for the pods that never end, and whose `do-not-disrupt` annotation keeps Karpenter from replacing their node. See
 /// `ValidatePodsDisruptable` in Karpenter 1.
-pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a ParsedPod]) -> Vec<FindingOutcome<'a>> {
+fn never_disrupted<'a>(node: &Node, pods: &[&'a ParsedPod]) -> Vec<FindingOutcome<'a>> {
     let is_lasting = |pod: &&Pod| {
         is_active(pod)
             && (!can_finish(pod) || role::is_worker_of_workload(&pod.metadata))
@@ -306,4 +345,21 @@ pub(super) fn node_never_disrupted(node: &Node) -> Option<Finding> {
         karpenter::node_pool(node).is_some() && annotation(&node.metadata, DO_NOT_DISRUPT) == Some("true");
     let message = format!("Karpenter does not replace a node that has the annotation {DO_NOT_DISRUPT}.");
     is_annotated.then(|| Warns.finding(Check::DoNotDisrupt, message))
+}
+
+/// Whether Karpenter or Cluster Autoscaler has marked a node, or runs in a pod. A provider can also run them unseen.
+pub(super) fn has_autoscaler(facts: &ClusterFacts) -> bool {
+    let is_marked = |node: &Node| {
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        karpenter::node_pool(node).is_some()
+            || taints.any(|taint| {
+                [AUTOSCALER_TAINT, "DeletionCandidateOfClusterAutoscaler"].contains(&taint.key.as_str())
+            })
+    };
+    // OpenShift runs `cluster-autoscaler-operator` in every cluster.
+    let is_autoscaler = |name: &str| {
+        (name.contains("cluster-autoscaler") || name.contains("karpenter"))
+            && !name.contains("autoscaler-operator")
+    };
+    facts.all_nodes.iter().any(is_marked) || facts.pod_summaries().any(|pod| is_autoscaler(&pod.name))
 }

@@ -47,7 +47,7 @@ struct PlannedPod<'a> {
     entry: usize,
     found: &'a ParsedPod,
     declared: DeclaredInterceptors,
-    protection: Option<Protection>,
+    is_protected: bool,
 }
 
 pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrain<'a>) -> PlanWalk<'a> {
@@ -63,18 +63,20 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
     // timeout, a pod that only a PDB blocks still lets the drain reach `last_default`, the last entry for ordinary pods.
     let mut reached = usize::MAX;
     let targets = targets(cluster, drain, &mut report);
-    let protected_pods = targets.iter().filter(|one| one.protection.is_some());
+    let protected_pods = targets.iter().filter(|one| one.is_protected);
     let held_nodes: BTreeSet<&str> = protected_pods
         .map(|one| pod_fields::node(&one.found.pod))
         .collect();
+    simulation.add_up_surges(targets.iter().map(|one| (one.found, &one.declared)));
+    // Shows what else would block the protected pods, if the drain were allowed to evict them.
+    let mut permitted = None;
     for target in &targets {
         let pod = &target.found.pod;
-        let (end, mut findings) = match target.protection {
-            Some(protection) => (
-                EvictionResult::Blocked,
-                vec![protected(protection, target, rules)],
-            ),
-            None => simulation.evict(target.found, &target.declared),
+        let (end, mut findings) = if target.is_protected {
+            let permitted = permitted.get_or_insert_with(|| Simulation::new(cluster, drain));
+            (EvictionResult::Blocked, blockers(permitted, drain, target))
+        } else {
+            simulation.evict(target.found, &target.declared)
         };
         if end == EvictionResult::Gone && !drain.is_plain {
             steps.extend(step(cluster, target, &simulation));
@@ -143,6 +145,23 @@ fn step<'a>(
     })
 }
 
+/// Each reason why a protected pod blocks the drain.
+fn blockers<'a>(
+    permitted: &mut Simulation<'a>,
+    drain: &SimulatedDrain<'_>,
+    target: &PlannedPod<'a>,
+) -> Vec<Finding> {
+    let (_, mut others) = permitted.evict(target.found, &target.declared);
+    others.retain(|one| one.severity == Blocks || one.check.is_blocking_budget());
+    let profile = PodProfile::of(&target.found.pod);
+    drain
+        .rules
+        .protections(&profile)
+        .map(|protection| protected(protection, target, drain.rules))
+        .chain(others)
+        .collect()
+}
+
 fn protected(protection: Protection, target: &PlannedPod<'_>, rules: &DrainRules) -> Finding {
     let volumes = EmptyDirs::of(&target.found.pod).undeclared;
     let loss = protection.describe(&rules.spec, &volumes, &target.declared.lift);
@@ -201,18 +220,14 @@ fn targets<'a>(
             report.push((pod, finding));
         }
         match treatment {
-            PodTreatment::Evict(entry) if !stays => targets.push(PlannedPod {
-                entry,
-                found,
-                declared,
-                protection: None,
-            }),
-            PodTreatment::Block(entry, why) if !stays => targets.push(PlannedPod {
-                entry,
-                found,
-                declared,
-                protection: Some(why),
-            }),
+            PodTreatment::Evict(entry) | PodTreatment::Block(entry, _) if !stays => {
+                targets.push(PlannedPod {
+                    entry,
+                    found,
+                    declared,
+                    is_protected: matches!(treatment, PodTreatment::Block(..)),
+                })
+            }
             _ => nodes_keeping_daemon_sets.extend(facts.is_own(pod).then(|| pod_fields::node(pod))),
         }
     }

@@ -8,11 +8,14 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use crate::anti_affinity::AntiAffinity;
+use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
 use crate::placement::{Placement, Volumes, is_node_ready};
 use crate::pod_fields::host_ports;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+/// The advice for a replacement that fits only with [`Constraints::honoring_taints`].
+pub(crate) const HONOR_TAINTS: &str = "Set nodeTaintsPolicy: Honor in the topology spread constraints of the pod template. That restarts the pods.";
 
 /// The scheduling rules of a pod template that Drydock evaluates: the node selector, node affinity, tolerations, topology
 /// spreads, required pod anti-affinity, and host ports.
@@ -57,6 +60,22 @@ impl Constraints {
     #[must_use]
     pub const fn has_spread(&self) -> bool {
         !self.spreads.is_empty()
+    }
+
+    /// The same rules, if every `DoNotSchedule` spread left out the nodes whose taints the pod does not tolerate, such as a
+    /// cordoned one. Also returns a clause about the spreads that count those nodes now. `None` if there are none.
+    pub(crate) fn honoring_taints(&self) -> Option<(Self, String)> {
+        let (mut honoring, mut keys) = (self.has_spread().then(|| self.clone())?, Vec::new());
+        for spread in &mut honoring.spreads {
+            if spread.node_taints_policy.replace("Honor".to_owned()).as_deref() != Some("Honor") {
+                keys.push(truncated(&spread.topology_key).into_owned());
+            }
+        }
+        let clause = format!(
+            "the topology spread constraint on {} counts cordoned and tainted nodes, since it lacks nodeTaintsPolicy: Honor",
+            keys.join(" and ")
+        );
+        (!keys.is_empty()).then_some((honoring, clause))
     }
 
     /// The label selectors of the topology spread constraints and of the required anti-affinity.

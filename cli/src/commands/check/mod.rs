@@ -279,9 +279,7 @@ async fn forecast(
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let now = session.cluster_time(clock);
     let mut upgrade = predict(&facts, &scope.scenario, now);
-    if !scope.scenario.is_rollout {
-        propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
-    }
+    propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
     crate::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
     crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
     read.unread().add_doubts(upgrade.doubts.iter().copied());

@@ -16,6 +16,7 @@ mod odd_objects;
 mod opt_in;
 mod own_pods;
 mod unknown;
+mod verdicts;
 
 /// The objects of a cluster, by resource.
 #[derive(Clone)]

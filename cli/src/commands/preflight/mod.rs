@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
 use drydock_drain::pods::PodProfile;
-use drydock_drain::preflight::{Check, ClusterFacts, Finding, PodPacker, Severity, UnreadKind, predict};
+use drydock_drain::preflight::{
+    Check, ClusterFacts, Finding, PodPacker, Severity, UnreadKind, advise_surges, predict,
+};
 use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use futures_util::FutureExt as _;
@@ -44,7 +46,8 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
         if nodes.is_empty() {
             return Err(Error::NotFound("the selector selects no node".to_owned()));
         }
-        let (facts, mut checked) = Box::pin(check(session, &nodes, &spec, usize::MAX, clock)).await?;
+        let (mut facts, mut checked) = Box::pin(check(session, &nodes, &spec, usize::MAX, clock)).await?;
+        advise_surges(&mut facts, session.cluster_time(clock), &mut checked.prediction);
         if flags.options.is_compatible() {
             as_kubectl(
                 &facts,

@@ -287,6 +287,7 @@ mod tests {
             cause: String::new(),
             remedy: None,
             doubt: None,
+            surge_change: None,
         };
         let nodes = ["a", "b"]
             .map(|name| {

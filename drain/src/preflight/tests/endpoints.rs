@@ -100,4 +100,69 @@ fn a_drain_that_evicts_the_only_pod_of_a_daemon_set_takes_its_service_down() {
         .with("spec.daemonSetPods", "Ignore")
         .finds("DaemonSetPod");
     ingress("a").ends("Unharmed Down");
+    let left_alone = |pods| ingress(pods).with("spec.daemonSetPods", "Ignore");
+    let findings = left_alone("a")
+        .ends("Unharmed Unharmed")
+        .upgrade(0)
+        .workloads
+        .remove(0)
+        .findings;
+    assert!(matches!(&findings[..], [one] if one.is_warning && one.cause.contains("Service ingress")));
+    left_alone("ab").ends("");
+}
+
+#[test]
+fn a_pod_without_a_named_target_port_is_no_endpoint_of_that_port() {
+    let named = json!([{"name": "write", "containerPort": 80}]);
+    let served = |ports: Value| {
+        database(&upgraded("ab"))
+            .with("services", json!([service("db", &json!({"app": "web"}))]))
+            .with("services.0.spec.ports", ports)
+            .with("pods.0.spec.containers.0.ports", named.clone())
+    };
+    let (fine, by_name) = ("Unharmed Unharmed", served(json!([{"targetPort": "write"}])));
+    by_name.ends("Down Down");
+    served(json!([{"targetPort": 80}])).ends(fine);
+    served(json!([{"targetPort": 9090}, {"targetPort": "write"}])).ends("Down Down");
+    served(json!([{"targetPort": "write", "protocol": "UDP"}])).ends(fine);
+    by_name
+        .with("pods.1.spec.containers.0.ports", named.clone())
+        .ends(fine);
+    by_name
+        .with("pods.1.spec.initContainers", json!([{"ports": named}]))
+        .ends("Down Down")
+        .with("pods.1.spec.initContainers.0.restartPolicy", "Always")
+        .ends(fine);
+}
+
+#[test]
+fn a_service_that_a_pod_owns_does_not_make_it_a_server() {
+    let hook = json!({"podSelector": {}, "wait": {}, "timeoutSeconds": 100});
+    let owned = |kind: &str, name: &str| {
+        let mut one = service(kind, &json!({"app": "web"}));
+        one["metadata"]["ownerReferences"] = json!([{"kind": kind, "name": name}]);
+        one
+    };
+    let driver = upgraded("a")
+        .owned_by("App")
+        .with("pods.0.spec.restartPolicy", "Never")
+        .with(
+            "hooks",
+            json!([{"metadata": {"name": "h", "namespace": "shop"}, "spec": hook}]),
+        );
+    for (services, expected) in [
+        (json!([owned("Pod", "web-0")]), "Down Unharmed"),
+        (
+            json!([owned("App", "web-h"), owned("Pod", "web-0")]),
+            "Down Unharmed",
+        ),
+        (
+            json!([owned("Pod", "web-0"), owned("Gateway", "front")]),
+            "Down Down",
+        ),
+        (json!([owned("App", "web-h")]), "Down Down"),
+        (json!([owned("Pod", "other")]), "Down Down"),
+    ] {
+        driver.with("services", services).ends(expected);
+    }
 }

@@ -157,7 +157,7 @@ fn of_many_quotas_the_first_that_rejects_a_pod_is_named() {
     let rejection = |quotas: &[Value]| {
         let scene = base.with("quotas", quotas);
         let facts = scene.facts();
-        let refusal = NamespaceLimits::new(&facts).refusal(&facts.pods[0].unpack().pod);
+        let refusal = NamespaceLimits::new(&facts, &[]).refusal(&facts.pods[0].unpack().pod);
         let mut findings = scene.predict().findings.into_iter();
         let waiting = findings.find(|one| one.check == Check::ReplacementUnschedulable);
         (refusal, waiting.map(|one| one.message))

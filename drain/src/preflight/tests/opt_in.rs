@@ -11,11 +11,11 @@ use crate::surge::SURGE_ANNOTATION;
 
 const ANNOTATIONS: &str = "deployment.metadata.annotations";
 
-fn by_default(pods: &str) -> Scene {
+pub(super) fn by_default(pods: &str) -> Scene {
     upgraded(pods).with("surge", "annotated")
 }
 
-fn proposal(scene: &Scene, scenario: &UpgradeScenario) -> UpgradePrediction {
+pub(super) fn proposal(scene: &Scene, scenario: &UpgradeScenario) -> UpgradePrediction {
     let (mut facts, now) = (scene.facts(), NOW.parse().unwrap());
     let before = predict(&facts, scenario, now);
     let mut proposal = before.clone();
@@ -90,8 +90,18 @@ fn no_workload_is_proposed_that_a_guard_excludes_or_that_an_opt_in_would_not_hel
     ];
     for (index, scene) in cases.iter().enumerate() {
         let proposed = proposal(scene, &UpgradeScenario::default());
-        assert_eq!(proposed, scene.upgrade(0), "{index}");
-        assert!(!json!(proposed).to_string().contains("=always"), "{index}");
+        for one in &proposed.workloads {
+            assert_eq!(
+                (&one.opt_in_command, one.after_opt_in),
+                (&None, one.drydock),
+                "{index}"
+            );
+        }
+        let text = json!(proposed).to_string();
+        assert!(
+            !text.contains("=always") && !text.contains("/surge=true."),
+            "{index}: {text}"
+        );
     }
 }
 

@@ -324,13 +324,13 @@ fn a_doubt_changes_only_the_verdicts_that_need_the_replacement() {
             false,
         ),
         (
-            |scene| scene.with("pods.*.spec.priorityClassName", "high"),
-            Doubt::PriorityClass,
+            |scene| pod_level(scene).with("ranges", json!([{"metadata": {"namespace": "shop"}}])),
+            Doubt::PodLevelResources,
             true,
         ),
         (
-            |scene| scene.with("pods.*.spec.runtimeClassName", "gvisor"),
-            Doubt::RuntimeClass,
+            |scene| pod_level(scene).with("quotas", super::surges::quota("1", "9")),
+            Doubt::PodLevelResources,
             true,
         ),
         (
@@ -364,9 +364,15 @@ fn a_doubt_changes_only_the_verdicts_that_need_the_replacement() {
 
 #[test]
 fn only_what_can_fail_is_a_doubt_and_preflight_has_doubts_too() {
-    upgraded("a")
-        .with("pods.*.spec.priorityClassName", "system-cluster-critical")
-        .ends("Down Unharmed");
+    let classed = upgraded("a")
+        .with("pods.*.spec.priorityClassName", "high")
+        .with("pods.*.spec.runtimeClassName", "gvisor");
+    assert!(
+        classed
+            .ends("Down Unharmed")
+            .mentions("PriorityClasses, RuntimeClasses")
+    );
+    pod_level(&upgraded("a")).ends("Down Unharmed");
     shared(&upgraded("a"), &json!({"nfs": {}}))
         .ends("Down Unharmed")
         .with("claims.0.metadata.deletionTimestamp", PAST)
@@ -454,4 +460,149 @@ fn a_deployment_is_found_although_the_name_of_its_replica_set_is_cut() {
         );
     let upgrade = long.pdb(1, 1).ends("Blocks Unharmed").upgrade(0);
     assert_eq!(upgrade.workloads[0].name, format!("deployment/{name}"));
+}
+
+fn pod_level(scene: &Scene) -> Scene {
+    scene.with("pods.*.spec.resources.limits.cpu", "1")
+}
+
+#[test]
+fn a_stuck_pod_of_a_stateful_set_may_keep_the_others_from_returning() {
+    let spec = json!({"replicas": 3});
+    let mut healthy = upgraded("abb").owned_by("StatefulSet").with(
+        "sets",
+        json!([{"metadata": {"name": "web-h", "namespace": "shop"}, "spec": spec, "status": {"updateRevision": "old"}}]),
+    );
+    healthy = healthy
+        .with("pods.*.metadata.labels.controller-revision-hash", "old")
+        .and_nodes("c");
+    let stuck = |index: usize| {
+        let unready = json!([{"type": "Ready", "status": "False", "lastTransitionTime": PAST}]);
+        let scene = healthy.with(&format!("pods.{index}.status.conditions"), unready);
+        scene
+            .with(&format!("pods.{index}.spec.nodeName"), "c")
+            .with("pods.1.spec.nodeName", if index == 0 { "a" } else { "b" })
+            .pdb(2, 1)
+    };
+    let parallel = |scene: Scene| scene.with("sets.0.spec.podManagementPolicy", "Parallel");
+    let updating = |scene: Scene| scene.with("sets.0.status.updateRevision", "new");
+    let without_last = healthy
+        .with("pods", &healthy.0["pods"].as_array().unwrap()[..2])
+        .pdb(2, 1);
+    for (index, (scene, is_doubtful)) in [
+        (updating(stuck(2)), true),
+        (parallel(updating(stuck(2))), true),
+        (
+            updating(stuck(2)).with("sets.0.spec.updateStrategy.rollingUpdate.partition", 2),
+            false,
+        ),
+        (
+            updating(stuck(2)).with("pods.2.status.conditions.0.lastTransitionTime", NOW),
+            false,
+        ),
+        (updating(without_last.clone()), true),
+        (without_last, false),
+        (stuck(2), false),
+        (stuck(2).with("sets", json!([])), true),
+        (stuck(0), true),
+        (parallel(stuck(0)), false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let upgrade = scene.upgrade(0);
+        assert_eq!(
+            upgrade.doubts.contains(&Doubt::StuckMember),
+            is_doubtful,
+            "{index}"
+        );
+        scene.ends(if is_doubtful {
+            "MayBlock MayBlock"
+        } else {
+            "Unharmed Unharmed"
+        });
+    }
+}
+
+#[test]
+fn a_replacement_gets_the_present_defaults_of_a_limit_range() {
+    let record = json!({"kubernetes.io/limit-ranger": "LimitRanger plugin set: cpu, memory request for container main"});
+    let old = upgraded("ab")
+        .pdb(2, 1)
+        .with("surge", "annotated")
+        .with(
+            CONTAINER,
+            json!({"name": "main", "resources": {"requests": {"cpu": "500m"}}}),
+        )
+        .with("pods.*.metadata.annotations", record);
+    let raised = |default: &str, hard: &str| {
+        let item = json!({"type": "Container", "defaultRequest": {"cpu": default}});
+        let status = json!({"hard": {"requests.cpu": hard}, "used": {"requests.cpu": "1"}});
+        old.with(
+            "ranges",
+            json!([{"metadata": {"namespace": "shop"}, "spec": {"limits": [item]}}]),
+        )
+        .with(
+            "quotas",
+            json!([{"metadata": {"namespace": "shop"}, "status": status}]),
+        )
+    };
+    let (fine, doubtful) = ("Unharmed Unharmed", "MayBlock MayBlock");
+    raised("500m", "1").ends(fine);
+    raised("1", "2").ends(fine);
+    assert!(raised("1", "1").ends(doubtful).mentions("allows no further pod"));
+    // The first replacement is admitted, and the second is not.
+    raised("1", "1500m").ends(doubtful);
+    let full = raised("1", "1");
+    full.owned_by("Cluster").ends(doubtful);
+    full.with("pods.*.metadata.annotations", Value::Null).ends(fine);
+    full.with("pods.*.metadata.annotations.vpaUpdates", "cpu")
+        .ends(fine);
+    // A second LimitRange has overwritten the record of the first.
+    let partial =
+        json!({"kubernetes.io/limit-ranger": "LimitRanger plugin set: memory limit for container main"});
+    full.with("pods.*.metadata.annotations", partial)
+        .ends(fine)
+        .with(
+            "deployment.spec.template.spec.containers",
+            json!([{"name": "main"}]),
+        )
+        .ends(doubtful);
+    raised("100m", "1")
+        .with("ranges.0.spec.limits.0.max.cpu", "200m")
+        .ends(fine);
+    assert!(
+        full.with("ranges", json!([]))
+            .ends("Blocks Blocks")
+            .mentions("requires requests.cpu")
+    );
+}
+
+#[test]
+fn surges_that_do_not_fit_into_a_quota_together_are_doubts() {
+    let two = |pods: &str, hard: &str| {
+        let api = json!([{"metadata": {"name": "api", "namespace": "shop"}}]);
+        upgraded(pods)
+            .with("deployment.spec.replicas", 1)
+            .with("deployments", api)
+            .with("pods.1.metadata.ownerReferences.0.name", "api-h")
+            .with("quotas", super::surges::quota("2", hard))
+    };
+    let crowded = two("aa", "3");
+    crowded
+        .ends("Down MayGoDown, Down MayGoDown")
+        .with("drain", json!(["a"]))
+        .says("extra pods of all workloads");
+    two("aa", "4").ends("Down Unharmed, Down Unharmed");
+    two("ab", "3").ends("Down Unharmed, Down Unharmed");
+    crowded
+        .with(
+            "deployment.metadata.annotations",
+            json!({crate::surge::SURGE_ANNOTATION: "false"}),
+        )
+        .ends("Down Unharmed, Down Down");
+    // One workload's pods are surged one after another.
+    upgraded("aa")
+        .with("quotas", super::surges::quota("2", "3"))
+        .ends("Down Unharmed");
 }

@@ -210,7 +210,7 @@ fn work_that_is_killed_counts_and_work_that_is_waited_for_does_not() {
             .ends("Down Unharmed")
             .ends_as(&chart_defaults(), "Down Down")
             .on(KARPENTER)
-            .ends_as(&chart_defaults(), "Down Unharmed");
+            .ends_as(&chart_defaults(), "Unharmed Unharmed");
         let marked = task.with(
             "pods.*.metadata.annotations",
             json!({crate::busy::SAFE_TO_EVICT: "false"}),

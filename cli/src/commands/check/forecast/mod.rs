@@ -1,7 +1,7 @@
 //! The result of `check`, which predicts a node upgrade, and its summary for the terminal and the web page.
 //!
-//! Each workload has two outcomes: without Drydock and with it. If workloads would gain from opting in to surges, a third column
-//! shows the outcomes after that. The *bridge* is our eviction webhook, through which other
+//! Each workload has outcomes without Drydock and with it, for blocking and for going down. If workloads would gain from opting
+//! in to surges, a third column shows the outcomes after that. The *bridge* is our eviction webhook, through which other
 //! programs' evictions wait for Drydock. A finding is *accepted* if an annotation or `--ignore` says to disregard it.
 
 mod bridge;
@@ -51,12 +51,18 @@ const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
     ),
 ];
 
-/// The title of a column in the table, and the outcome that it counts.
-type Column = (&'static str, fn(&WorkloadPrediction) -> UpgradeOutcome);
+/// The title of a column in the table, and whether it counts a workload for an outcome.
+type Column = (&'static str, fn(&WorkloadPrediction, UpgradeOutcome) -> bool);
 const COLUMNS: [Column; 3] = [
-    ("without Drydock", |one| one.kubectl_drain),
-    ("with Drydock", |one| one.drydock),
-    ("after opt-in", |one| one.after_opt_in),
+    ("without Drydock", |one, outcome| {
+        one.has(DrainerKind::KubectlDrain, outcome)
+    }),
+    ("with Drydock", |one, outcome| {
+        one.has(DrainerKind::Drydock, outcome)
+    }),
+    ("after opt-in", |one, outcome| {
+        [one.after_opt_in, one.outages.after_opt_in].contains(&outcome)
+    }),
 ];
 
 /// For one outcome: whether a workload has it without Drydock, and whether the workload has it with Drydock.
@@ -126,14 +132,26 @@ impl Forecast {
             .workloads
             .iter()
             .filter(|one| one.opt_in_command.is_none());
-        let all = all.filter(|one| cases.contains(&(one.kubectl_drain == outcome, one.drydock == outcome)));
-        let members = members(all, |workload, one| {
-            let with = if workload.drydock == outcome {
-                DrainerKind::Drydock
-            } else {
-                DrainerKind::KubectlDrain
-            };
-            one.with == with && one.outcome == outcome && !one.is_accepted && !is_own_outage(one)
+        let case = |one: &WorkloadPrediction| {
+            (
+                one.has(DrainerKind::KubectlDrain, outcome),
+                one.has(DrainerKind::Drydock, outcome),
+            )
+        };
+        let mut members = members(all.filter(|one| cases.contains(&case(one))), |_, one| {
+            one.outcome == outcome && !one.is_accepted && !is_own_outage(one)
+        });
+        // The findings with Drydock say more, so they stand for those of the same check without Drydock. A section that is only
+        // about drains with Drydock has no others.
+        let ours = members.iter().filter(|(_, one)| one.with == DrainerKind::Drydock);
+        let ours: BTreeSet<_> = ours
+            .map(|(workload, one)| (&workload.namespace, &workload.name, one.check))
+            .collect();
+        members.retain(|(workload, one)| {
+            let is_repeated = cases.contains(&ONLY_WITH)
+                || ours.contains(&(&workload.namespace, &workload.name, one.check));
+            workload.has(one.with, outcome)
+                && (one.with == DrainerKind::Drydock || !(case(workload).1 && is_repeated))
         });
         let exclusion =
             bridge::exclusion(&self.unbridged_namespaces, &members).filter(|_| detail != Detail::Rollout);
@@ -147,10 +165,11 @@ impl Forecast {
     /// The section of the workloads that have this outcome until they opt in. The commands at the end are their remedy.
     fn opt_in_section(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
         let all = self.upgrade.workloads.iter();
-        let proposed = all.filter(|one| one.opt_in_command.is_some() && one.drydock == outcome);
+        let proposed =
+            all.filter(|one| one.opt_in_command.is_some() && one.has(DrainerKind::Drydock, outcome));
         let members = members(proposed, |workload, one| {
             // Prefer the finding without Drydock, whose cause does not repeat the title.
-            let with = if workload.kubectl_drain == outcome {
+            let with = if workload.has(DrainerKind::KubectlDrain, outcome) {
                 DrainerKind::KubectlDrain
             } else {
                 DrainerKind::Drydock
@@ -180,10 +199,10 @@ impl Forecast {
     /// with the other blocking workloads.
     fn own_outages(&self, detail: Detail) -> Section {
         let members = members(self.upgrade.workloads.iter(), |workload, one| {
-            let worst = if is_outage(workload.drydock) {
-                (DrainerKind::Drydock, workload.drydock)
+            let worst = if workload.outages.drydock.is_outage() {
+                (DrainerKind::Drydock, workload.outages.drydock)
             } else {
-                (DrainerKind::KubectlDrain, workload.kubectl_drain)
+                (DrainerKind::KubectlDrain, workload.outages.kubectl_drain)
             };
             (one.with, one.outcome) == worst && !one.is_accepted && is_own_outage(one)
         });
@@ -236,7 +255,7 @@ impl Forecast {
             sections.push(others(
                 "Other findings of workloads that have a worse outcome above",
                 |workload, one| {
-                    let is_worst = [workload.kubectl_drain, workload.drydock].contains(&one.outcome);
+                    let is_worst = workload.has(one.with, one.outcome);
                     !(is_worst || one.outcome == UpgradeOutcome::Unharmed || one.is_accepted)
                 },
             ));
@@ -248,9 +267,9 @@ impl Forecast {
         sections.retain(|section| !section.groups.is_empty());
         let mut said = BTreeSet::new();
         for section in &mut sections {
-            section
-                .advice
-                .retain(|text| text != NEVER_BEGUN || said.insert(text.clone()));
+            section.advice.retain(|text| {
+                text != NEVER_BEGUN || (self.upgrade.has_autoscaler && said.insert(text.clone()))
+            });
         }
         let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, detail);
         let columns: Vec<_> = COLUMNS
@@ -306,11 +325,11 @@ impl Forecast {
     fn rows(&self, columns: &[Column]) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for (outcome, label, _) in OUTCOMES {
-            let count = |of: fn(&WorkloadPrediction) -> UpgradeOutcome| {
+            let count = |has: fn(&WorkloadPrediction, UpgradeOutcome) -> bool| {
                 self.upgrade
                     .workloads
                     .iter()
-                    .filter(|one| of(one) == outcome)
+                    .filter(|one| has(one, outcome))
                     .count()
             };
             let counts: Vec<_> = columns.iter().map(|(_, of)| count(*of)).collect();
@@ -397,12 +416,8 @@ impl Forecast {
     }
 }
 
-const fn is_outage(outcome: UpgradeOutcome) -> bool {
-    matches!(outcome, UpgradeOutcome::Down | UpgradeOutcome::MayGoDown)
-}
-
 const fn is_own_outage(effect: &UpgradeEffect) -> bool {
-    effect.is_of_drydock && is_outage(effect.outcome)
+    effect.is_of_drydock && effect.outcome.is_outage()
 }
 
 fn warns(effect: &UpgradeEffect) -> bool {
@@ -433,6 +448,7 @@ fn advice(members: &[WorkloadFinding<'_>], detail: Detail) -> Vec<&'static str> 
         effect.with == DrainerKind::KubectlDrain
             && workload.drydock == UpgradeOutcome::Unharmed
             && workload.findings.iter().any(|one| one.check == Check::Surged)
+            && workload.findings.iter().all(|one| one.check != Check::DataStore)
     };
     let is_blocked_by_pdb =
         |(_, effect): &WorkloadFinding<'_>| detail != Detail::Rollout && effect.check.is_blocking_budget();

@@ -70,3 +70,54 @@ fn a_request_has_to_be_replaced_after_the_opt_in() {
     scene.says("kubectl drydock drain node-a", "kubectl delete");
     requested(2).says("kubectl delete evictionrequests", "kubectl drydock cancel");
 }
+
+#[test]
+fn an_opt_in_is_advised_only_if_it_would_free_the_pod() {
+    let mut scene = not_opted_in();
+    scene.budgets = vec![budget("db", &json!({}), &counts(1, 2, 3, 0))];
+    scene.says("No opt-in is proposed, since one extra pod would not", ANNOTATE);
+    let mut scene = not_opted_in();
+    scene.related.nodes = vec![scene.node.clone()];
+    scene.says("No opt-in is proposed, since every node is cordoned", ANNOTATE);
+    let mut scene = drained("Recreate");
+    scene.says("change the strategy to RollingUpdate.", "opt in");
+    scene.related.surge = SurgeMode::Annotated;
+    scene.says("RollingUpdate, and opt in", ANNOTATE);
+}
+
+#[test]
+fn a_spread_that_counts_the_cordoned_node_is_named_instead_of_a_wait_or_an_opt_in() {
+    let mut scene = not_opted_in();
+    scene.budgets = vec![budget("db", &json!({}), &counts(3, 3, 4, 0))];
+    scene.node.metadata.labels = typed(json!({"host": "a"}));
+    let mut other = node("True");
+    other.metadata = typed(json!({"name": "node-b", "labels": {"host": "b"}}));
+    scene.related.nodes = vec![scene.node.clone(), other];
+    let mut replica = json!(scene.pod);
+    replica["spec"]["topologySpreadConstraints"] = json!([{
+        "maxSkew": 1, "topologyKey": "host", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"pod-template-hash": "h"}},
+    }]);
+    let replicas = ["node-a", "node-b", "node-b", ""]
+        .into_iter()
+        .enumerate()
+        .map(|(index, node)| {
+            let mut one = replica.clone();
+            (one["metadata"]["name"], one["spec"]["nodeName"]) = (json!(format!("db-{index}")), json!(node));
+            if node.is_empty() {
+                one["metadata"]["creationTimestamp"] = json!(now());
+                one["status"] =
+                    json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False"}]});
+            }
+            one
+        });
+    scene.related.neighbours = typed(replicas.collect());
+    scene.says(
+        "db-3 cannot be scheduled: the topology spread constraint on host",
+        "autoscaler",
+    );
+    scene.says("Set nodeTaintsPolicy: Honor", ANNOTATE);
+    // Here the spread allows the pod, so something else keeps it Pending.
+    scene.related.neighbours.remove(1);
+    scene.says("an autoscaler may be adding", "Honor");
+}

@@ -1,0 +1,166 @@
+//! Tries the changes that would give a workload a surge, and advises those that leave the workload unharmed.
+//!
+//! A simulated drain only notes which [`SurgeChange`] might help. The *trial* is a second prediction, with those changes made.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::facts::ClusterFacts;
+use super::report::{Finding, Severity, SurgeChange};
+use crate::checks::Check;
+use crate::surge::{NoSurgeReason, SURGE_ANNOTATION};
+
+/// The namespace and name of a workload.
+pub(super) type Key = (String, String);
+pub(super) type Changes = BTreeMap<Key, SurgeChange>;
+
+/// Runs `predict` as if the workloads had opted in, and had made their changes. `facts` is unchanged afterwards.
+pub(super) fn trial<T>(
+    facts: &mut ClusterFacts,
+    changes: &Changes,
+    predict: impl FnOnce(&ClusterFacts) -> T,
+) -> T {
+    let mut originals = Vec::new();
+    for (key, change) in changes {
+        let Some(workload) = facts.workloads.get_mut(key) else {
+            continue;
+        };
+        originals.push((key, workload.clone()));
+        let annotations = workload.metadata.annotations.get_or_insert_default();
+        annotations
+            .entry(SURGE_ANNOTATION.to_owned())
+            .or_insert_with(|| "true".to_owned());
+        match (change, &mut workload.deployment) {
+            (SurgeChange::MaxSurge, Some(one)) => (one.max_surge, one.has_own_max_surge) = (1, true),
+            (SurgeChange::RollingUpdate, Some(one)) => one.is_recreated = false,
+            _ => {}
+        }
+    }
+    let result = predict(facts);
+    for (key, original) in originals {
+        if let Some(workload) = facts.workloads.get_mut(key) {
+            *workload = original;
+        }
+    }
+    result
+}
+
+/// Whether a change of the workload may be advised, if its trial succeeds.
+pub(super) fn is_worth_trying(facts: &ClusterFacts, (namespace, name): &Key) -> bool {
+    let workload = facts.workloads.get(namespace, name);
+    workload.is_some_and(|one| one.deployment.is_some() && one.why_no_surge_is_advised().is_none())
+}
+
+pub(super) fn lacks_opt_in(facts: &ClusterFacts, (namespace, name): &Key) -> bool {
+    let metadata = facts.namespaces.get(namespace).map(|one| &one.metadata);
+    let workload = facts.workloads.get(namespace, name);
+    let opt_in =
+        workload.and_then(|one| one.surge_opt_in(facts.surge, facts.surges_rollouts, false, metadata));
+    matches!(opt_in, Some(Err(NoSurgeReason::NotAnnotated(_))))
+}
+
+/// The remedy for a finding of this check, once a trial has confirmed the change.
+pub(super) fn remedy(facts: &ClusterFacts, key: &Key, change: SurgeChange, check: Check) -> &'static str {
+    match (change, lacks_opt_in(facts, key)) {
+        (SurgeChange::OnlyOptIn, _) if check == Check::BudgetNever => {
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
+                Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime."
+        }
+        (SurgeChange::OnlyOptIn, _) => {
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
+        }
+        (SurgeChange::MaxSurge, true) => {
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true and \
+                evictionrequest.coordination.k8s.io/max-surge=1."
+        }
+        (SurgeChange::MaxSurge, false) => {
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
+        }
+        (SurgeChange::RollingUpdate, true) => {
+            "If two instances may run at once, use the strategy RollingUpdate, and opt in to surges."
+        }
+        (SurgeChange::RollingUpdate, false) => {
+            "If two instances may run at once, use the strategy RollingUpdate."
+        }
+    }
+}
+
+/// Adds why no opt-in is advised to the message and the cause of a finding that blames the lack of one.
+pub(super) fn explain_refusal(
+    facts: &ClusterFacts,
+    (namespace, name): &Key,
+    message: &mut String,
+    cause: &mut String,
+) {
+    let why = facts
+        .workloads
+        .get(namespace, name)
+        .and_then(|one| one.why_no_surge_is_advised());
+    let why = why.unwrap_or("a simulation with it still has findings for the workload");
+    *message = format!("{message} No opt-in is proposed, since {why}.");
+    *cause = format!("{cause}; no opt-in is proposed, since {why}");
+}
+
+/// Whether a finding of this check rules out the advice, even if the workload stays up. The owner of an invalid annotation may
+/// have meant to opt out.
+pub(super) const fn rules_out_advice(check: Check) -> bool {
+    matches!(check, Check::SharedVolume | Check::InvalidAnnotation)
+}
+
+/// Gives the findings of one drain the remedies that a trial with `predict` confirms.
+pub(super) fn for_drain(
+    facts: &mut ClusterFacts,
+    findings: &mut [Finding],
+    predict: impl FnOnce(&ClusterFacts) -> Vec<Finding>,
+) {
+    let mut by_pod = HashMap::new();
+    for pod in facts.pods.iter().map(|pod| &pod.summary) {
+        if let Some(workload) = facts.workloads.of_metadata(&pod.metadata) {
+            let key = (pod.namespace().to_owned(), workload.name.clone());
+            by_pod.insert(format!("{}/{}", pod.namespace(), pod.name), key);
+        }
+    }
+    let workloads = |finding: &Finding| -> Vec<Key> {
+        finding
+            .pods
+            .iter()
+            .filter_map(|pod| by_pod.get(pod).cloned())
+            .collect()
+    };
+    let mut changes = Changes::new();
+    for finding in findings.iter() {
+        changes.extend(
+            workloads(finding)
+                .into_iter()
+                .filter_map(|key| Some((key, finding.surge_change?))),
+        );
+    }
+    changes.retain(|key, _| is_worth_trying(facts, key));
+    let after = if changes.is_empty() {
+        Vec::new()
+    } else {
+        trial(facts, &changes, predict)
+    };
+    let having = |has: fn(&Finding) -> bool| -> BTreeSet<Key> {
+        after.iter().filter(|one| has(one)).flat_map(&workloads).collect()
+    };
+    let harmed = having(|one| {
+        one.severity == Severity::Blocks || one.check.is_outage() || rules_out_advice(one.check)
+    });
+    let helped = &having(|one| one.check == Check::Surged) - &harmed;
+    for finding in findings {
+        let keys = workloads(finding);
+        let Some((change, key)) = finding.surge_change.zip(keys.first()) else {
+            continue;
+        };
+        if let Some(key) = keys
+            .iter()
+            .find(|key| !(helped.contains(*key) && changes.contains_key(*key)))
+        {
+            if change == SurgeChange::OnlyOptIn {
+                explain_refusal(facts, key, &mut finding.message, &mut finding.cause);
+            }
+        } else {
+            finding.remedy = Some(remedy(facts, key, change, finding.check));
+        }
+    }
+}
