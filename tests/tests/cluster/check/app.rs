@@ -80,6 +80,14 @@ pub(super) enum Quirk {
     ScopedQuota,
     /// It is on a local volume, and shares a hook's group with the other workloads of its kind.
     LocalInGroup,
+    /// It tolerates every taint, and so the cordon.
+    Tolerant,
+    /// A StatefulSet whose rolling update is stuck, since the pods of the new template match no node.
+    StuckUpdate,
+    /// A `LimitRange`'s default is raised after its pods have started, so that their replacements exceed its quota.
+    RaisedDefault,
+    /// It shares a node and a quota with a neighbour, and the quota has room for one more pod.
+    SharedQuota,
 }
 
 impl Quirk {
@@ -93,6 +101,11 @@ impl Quirk {
 
     pub(super) const fn has_group(self) -> bool {
         matches!(self, Self::Group | Self::LocalInGroup)
+    }
+
+    /// Whether an evicted pod never gets a running replacement.
+    pub(super) const fn is_never_replaced(self) -> bool {
+        matches!(self, Self::Insecure | Self::StuckUpdate | Self::RaisedDefault)
     }
 
     /// Whether a right prediction needs the cluster's nodes.
@@ -116,7 +129,7 @@ impl Quirk {
         let is_kept_apart = self.has_host_port()
             || matches!(self, Self::OnePerNode | Self::Tight | Self::Primary)
             || (self == Self::HardSpread && replicas == NODES);
-        if self == Self::Repelled {
+        if matches!(self, Self::Repelled | Self::SharedQuota) {
             0
         } else if is_kept_apart {
             first.max(replicas - 1)
@@ -332,7 +345,10 @@ impl App {
         };
         base = base.pod_spec(json!({"schedulingGates": [{"name": "example.com/start"}]}));
         if (self.lacks_room() && nodes == Nodes::Return && !self.is_paced())
-            || matches!(self.quirk, Quirk::Insecure | Quirk::ScopedQuota)
+            || matches!(
+                self.quirk,
+                Quirk::Insecure | Quirk::ScopedQuota | Quirk::RaisedDefault | Quirk::SharedQuota
+            )
         {
             // The prediction for these pods holds however long their surge waits.
             base = base.annotation(&format!("{SURGE}-timeout"), "3s");
@@ -352,7 +368,9 @@ impl App {
         let needs = |resource: &str| json!({"containers": [{"name": "main", "image": "main", "resources": {"limits": {resource: "1"}}}]});
         let mut objects = Vec::new();
         let one = match self.quirk {
-            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment | Quirk::Repelled => base,
+            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment | Quirk::Repelled | Quirk::StuckUpdate => base,
+            Quirk::Tolerant => base.pod_spec(json!({"tolerations": [{"operator": "Exists"}]})),
+            Quirk::RaisedDefault | Quirk::SharedQuota => base.pod_spec(json!({"priorityClassName": self.priority_class()})),
             Quirk::Recreate => base.spec(json!({"strategy": {"type": "Recreate"}})),
             Quirk::NoSurge => base.spec(json!({"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}})),
             Quirk::OptedOut => base.annotation(SURGE, "false"),
@@ -413,6 +431,32 @@ impl App {
         };
         objects.push(one);
         objects
+    }
+
+    /// The class by which its quota selects its pods, and its neighbour's.
+    fn priority_class(&self) -> String {
+        format!("check-{}", self.name.trim_end_matches("-neighbour"))
+    }
+
+    /// What has to exist before any pod of the scene. Other scenes and workloads may need the same objects.
+    pub(super) fn prerequisites(&self) -> Vec<Value> {
+        let (hard, range) = match self.quirk {
+            Quirk::RaisedDefault => (
+                json!({"requests.memory": format!("{}Mi", self.replicas)}),
+                Some(default_memory(1)),
+            ),
+            Quirk::SharedQuota => (json!({"pods": "3"}), None),
+            _ => return Vec::new(),
+        };
+        let name = self.priority_class();
+        let class = object("PriorityClass", &name).label("app.kubernetes.io/part-of", "drydock");
+        let scope = json!({"scopeName": "PriorityClass", "operator": "In", "values": [name]});
+        let quota = object("ResourceQuota", &name)
+            .spec(json!({"hard": hard, "scopeSelector": {"matchExpressions": [scope]}}));
+        [class.with(json!({"value": 0})), quota]
+            .into_iter()
+            .chain(range)
+            .collect()
     }
 
     /// What the workload controls without Kubernetes' help. `workload` is the object as it was created.
@@ -483,6 +527,12 @@ impl App {
             .filter(|pod| pod["metadata"]["labels"]["app"] == self.name);
         own.filter(|pod| !is_terminating(pod)).collect()
     }
+}
+
+/// A `LimitRange` under which containers request this many MiB by default.
+pub(super) fn default_memory(mebibytes: usize) -> Value {
+    let item = json!({"type": "Container", "defaultRequest": {"memory": format!("{mebibytes}Mi")}});
+    object("LimitRange", "defaults").spec(json!({"limits": [item]}))
 }
 
 /// The part of a pod's spec that keeps it off the nodes of this workload.

@@ -113,7 +113,7 @@ impl Prediction {
             };
             // Where replicas meet, and who gets the room, is the scheduler's choice.
             let may_be_vague = app.replicas > 1
-                || app.quirk == Quirk::Competes
+                || matches!(app.quirk, Quirk::Competes | Quirk::SharedQuota)
                 || (!self.can_read_nodes && drainer == Drainer::Drydock);
             // Without the nodes or the hooks, it cannot know the harm. It still must not deny that there is any.
             let lacks_facts = (app.quirk.needs_nodes() && !self.can_read_nodes)
@@ -126,13 +126,28 @@ impl Prediction {
                 Some("Blocks") => harm == Some(Harm::Blocks),
                 Some("Down") => harm == Some(Harm::Down),
                 Some("MayGoDown") => may_be_vague && harm != Some(Harm::Blocks),
+                // Drydock's own drain would wait for a replacement on the cordoned node. That must not hide the outage.
+                Some("MayBlock") if app.quirk == Quirk::Tolerant => {
+                    let mut findings = found
+                        .and_then(|one| one["findings"].as_array())
+                        .into_iter()
+                        .flatten();
+                    let is_down =
+                        findings.any(|one| one["with"] == drainer.column() && one["outcome"] == "Down");
+                    self.is_installed && is_down && harm == Some(Harm::Down)
+                }
                 Some("MayBlock") => may_be_vague && app.budget.is_some(),
                 _ => false,
             };
             // No generated StatefulSet has a later batch that lacks room. A real wait for room would time the upgrade out.
             let invents_wait =
                 app.kind == "StatefulSet" && json!(found).to_string().contains("ReplacementUnschedulable");
-            (!is_right || invents_wait).then(|| {
+            // Before the installation there are no hooks, and in kubectl's pool only `always` opts in.
+            let invents_help = !self.is_installed
+                && drainer == Drainer::Kubectl
+                && !app.is_always
+                && found.is_some_and(|one| one["kubectlDrain"] != one["drydock"]);
+            (!is_right || invents_wait || invents_help).then(|| {
                 let (flags, found) = (&self.flags, json!(found));
                 format!("check {flags}: with {drainer:?}, {app:?} had {harm:?}. Predicted: {found}")
             })

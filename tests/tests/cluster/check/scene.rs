@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
-use super::app::{App, NODES, Nodes, Quirk};
+use super::app::{App, NODES, Nodes, Quirk, default_memory};
 use super::shapes;
 use crate::fixture::{Api, Build as _, Scope, TIMEOUT, condition, is_true, node, path_of};
 
@@ -44,6 +44,9 @@ impl Scene {
             nodes,
         };
         let (scope, mut count) = (&scene.scope, 0);
+        for object in scene.apps.iter().flat_map(App::prerequisites) {
+            scope.apply(object).await?;
+        }
         for index in 0..NODES {
             scene.add_node(&format!("{name}-{index}"), index).await?;
             for app in scene.apps.iter().filter(|app| app.node == index) {
@@ -67,6 +70,10 @@ impl Scene {
             .await?;
         }
         scene.break_pods().await?;
+        scene.break_updates().await?;
+        if scene.has(Quirk::RaisedDefault) {
+            scope.apply(default_memory(NODES + 1)).await?;
+        }
         if scene.has(Quirk::Insecure) {
             let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
             scope.patch(&format!("/api/v1/namespaces/{name}"), labels).await?;
@@ -75,10 +82,10 @@ impl Scene {
         let mut budgets = Vec::new();
         for app in &scene.apps {
             for budget in app.budgets() {
-                let healthy = if app.quirk == Quirk::Failing {
-                    0
-                } else {
-                    app.replicas
+                let healthy = match app.quirk {
+                    Quirk::Failing => 0,
+                    Quirk::StuckUpdate => app.replicas - 1,
+                    _ => app.replicas,
                 };
                 budgets.push((path_of(&scope.create(budget).await?), healthy));
             }
@@ -120,6 +127,41 @@ impl Scene {
             let path = format!("{}/status", path_of(app.pods(&pods)[0]));
             self.scope
                 .patch(&path, json!({"status": {"conditions": [unready]}}))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives each StatefulSet that is to be stuck a template that matches no node, and waits for its first such pod.
+    async fn break_updates(&self) -> Result<()> {
+        for app in self.apps.iter().filter(|app| app.quirk == Quirk::StuckUpdate) {
+            let template = json!({"spec": {"nodeSelector": {"example.com/missing": "true"}}});
+            let path = self.scope.path(app.kind, &app.name);
+            self.scope
+                .patch(&path, json!({"spec": {"template": template}}))
+                .await?;
+            eventually(&format!("a stuck pod of {}", app.name), TIMEOUT, async || {
+                let all = self.scope.pods().await?;
+                let pods = app.pods(&all);
+                self.start_pods(&pods).await?;
+                let is_stuck = |pod: &&Value| is_settled(pod) && !is_true(pod, "Ready");
+                Ok(pods.iter().any(is_stuck).then_some(()))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the pods that have not started yet off this node.
+    pub(super) async fn keep_off(&self, node: &str, pods: &[&Value]) -> Result<()> {
+        let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "NotIn", "values": [node]}]});
+        let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}});
+        for pod in pods
+            .iter()
+            .filter(|pod| pod["spec"]["schedulingGates"].is_array())
+        {
+            self.scope
+                .patch(&path_of(pod), json!({"spec": {"affinity": affinity}}))
                 .await?;
         }
         Ok(())

@@ -73,6 +73,22 @@ const SHAPES: &[Shape] = &[
     ("Rollout", NODES, Quirk::HostPort, false, None),
     ("Rollout", 1, Quirk::None, false, None),
     ("Deployment", 1, Quirk::ScopedQuota, true, None),
+    ("Deployment", 1, Quirk::Tolerant, false, None),
+    (
+        "StatefulSet",
+        NODES,
+        Quirk::StuckUpdate,
+        false,
+        Some(Budget::MinAvailable(1)),
+    ),
+    (
+        "Deployment",
+        2,
+        Quirk::RaisedDefault,
+        false,
+        Some(Budget::MinAvailable(1)),
+    ),
+    ("Deployment", 1, Quirk::SharedQuota, true, None),
 ];
 
 /// The shapes of this seed, with the workloads that they need.
@@ -93,6 +109,10 @@ pub(super) fn of_seed(seed: u64, random: &mut fastrand::Rng) -> Vec<App> {
         apps.extend((quirk == Quirk::BesidePinned).then(|| App {
             name: app.neighbour(),
             quirk: Quirk::Pinned,
+            ..app
+        }));
+        apps.extend((quirk == Quirk::SharedQuota).then(|| App {
+            name: app.neighbour(),
             ..app
         }));
         apps.extend((1..NODES).filter(|_| quirk == Quirk::Repelled).map(|node| App {

@@ -58,13 +58,17 @@ impl Drainer {
         };
         match (self, scene.nodes) {
             // A rollout would rightly stop, to wait for a workload that never recovers.
-            (Self::Drydock, Nodes::Return) if !scene.has(Quirk::Insecure) => {
+            (Self::Drydock, Nodes::Return) if !scene.apps.iter().any(|app| app.quirk.is_never_replaced()) => {
                 Box::pin(upgrade.with_rollout(plugin)).await?;
             }
             _ => Box::pin(upgrade.node_by_node(plugin)).await?,
         }
         Ok(upgrade.harms)
     }
+}
+
+fn is_detached(pod: &Value) -> bool {
+    pod["metadata"]["annotations"][DETACHED_KEY].is_string()
 }
 
 struct Upgrade<'a> {
@@ -164,7 +168,7 @@ impl Upgrade<'_> {
             let mut changing = Vec::new();
             for app in &scene.apps {
                 let budget = budgets.iter().find(|one| name(one) == app.name);
-                if !self.step(app, node, &app.pods(&pods), budget, &requests).await? {
+                if !self.step(app, node, &pods, budget, &requests).await? {
                     changing.push((app, budget.map(|one| one["status"].to_string())));
                 }
             }
@@ -188,15 +192,33 @@ impl Upgrade<'_> {
         Ok(())
     }
 
+    /// Whether a workload under the same quota waits for its replacement to be admitted. A start outlasts that wait.
+    fn has_waiting_neighbour(&self, app: &App, all_pods: &[Value]) -> bool {
+        let mut others = self.scene.apps.iter().filter(|other| other.name != app.name);
+        others.any(|other| {
+            [app.quirk, other.quirk] == [Quirk::SharedQuota; 2]
+                && matches!(&other.pods(all_pods)[..], [pod] if is_detached(pod))
+        })
+    }
+
+    async fn start(&self, app: &App, drained: Option<&str>, pods: &[&Value]) -> Result<()> {
+        // Whether such a pod lands on the cordoned node would be the scheduler's choice.
+        if let Some(node) = drained.filter(|_| app.quirk == Quirk::Tolerant) {
+            self.scene.keep_off(node, pods).await?;
+        }
+        self.scene.start_pods(pods).await
+    }
+
     /// Returns whether the workload has left the node and has settled.
     async fn step(
         &mut self,
         app: &App,
         node: Option<&str>,
-        pods: &[&Value],
+        all_pods: &[Value],
         budget: Option<&Value>,
         requests: &[Value],
     ) -> Result<bool> {
+        let pods = &app.pods(all_pods);
         let ready = pods.iter().filter(|pod| is_true(pod, "Ready")).count();
         let is_failing = app.quirk == Quirk::Failing;
         if !pods.iter().any(|pod| app.serves(pod)) && !is_failing {
@@ -208,12 +230,11 @@ impl Upgrade<'_> {
             let status = &budget["status"];
             status["disruptionsAllowed"] == 0
                 && status["currentHealthy"] == ready
-                && (status["disruptedPods"].is_null() || app.quirk == Quirk::LocalMembers)
+                && (status["disruptedPods"].is_null()
+                    || matches!(app.quirk, Quirk::LocalMembers | Quirk::StuckUpdate))
         });
         let has_two = app.budget == Some(Budget::Two);
-        let is_surged = left
-            .iter()
-            .any(|pod| pod["metadata"]["annotations"][DETACHED_KEY].is_string());
+        let is_surged = left.iter().copied().any(is_detached) && !self.has_waiting_neighbour(app, all_pods);
         let request_of = |pod: &Value| {
             requests
                 .iter()
@@ -230,14 +251,16 @@ impl Upgrade<'_> {
         }
         if !is_failing && (left.is_empty() || is_closed || has_two || is_surged || lacks_slot || awaits_batch)
         {
-            self.scene.start_pods(pods).await?;
+            self.start(app, node, pods).await?;
         }
         let has_all = pods.len() == app.replicas
             || (app.kind == "Pod" && pods.is_empty())
-            || app.quirk == Quirk::Insecure;
+            || matches!(app.quirk, Quirk::Insecure | Quirk::RaisedDefault);
         let has_settled = is_failing || (has_all && pods.iter().all(|pod| is_settled(pod)));
         if left.is_empty() {
-            let may_stay_down = is_failing || (app.is_tied() && self.scene.nodes == Nodes::Replaced);
+            let may_stay_down = is_failing
+                || app.quirk.is_never_replaced()
+                || (app.is_tied() && self.scene.nodes == Nodes::Replaced);
             return Ok(has_settled && (node.is_some() || may_stay_down || ready == pods.len()));
         }
         // Behind a PDB that allows nothing, the surge keeps its turn in case the PDB is relaxed.
