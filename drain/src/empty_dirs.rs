@@ -97,7 +97,8 @@ fn unlisted(pod: &Pod) -> BTreeMap<&str, VolumeContent> {
     volumes
 }
 
-fn names(pod: &Pod) -> impl Iterator<Item = &str> {
+/// The names of all emptyDir volumes of the pod.
+pub(crate) fn names(pod: &Pod) -> impl Iterator<Item = &str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let empty_dirs = volumes.filter(|volume| volume.empty_dir.is_some());
     empty_dirs.map(|volume| volume.name.as_str())

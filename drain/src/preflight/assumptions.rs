@@ -16,6 +16,13 @@ const MAX_NAMED_WORKLOADS: usize = 3;
 /// One assumption of the prediction. Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assumption {
+    /// Some workloads have emptyDir volumes. The drainer is assumed to destroy them.
+    EmptyDirs {
+        /// How many workloads have one.
+        workloads: usize,
+        /// How many of them block Drydock's own drain.
+        protected: usize,
+    },
     /// What almost every pod depends on, so that a doubt about it would say nothing about any one workload.
     Admitted,
     /// Some replacements cannot start, as when they fit on no node, and `--spare-nodes` was not given.
@@ -33,8 +40,8 @@ pub enum Assumption {
     CapacityForSeveralDrains,
     /// Some pods on Karpenter's nodes have its do-not-evict annotation, which other drainers ignore.
     KarpenterWaits,
-    /// Some pods have no controller, or have emptyDir data. Other programs evict them through our eviction webhook, whereas
-    /// Drydock's own drains stop at them.
+    /// Some pods have no controller. Other programs evict them through our eviction webhook, whereas Drydock's own drains stop at
+    /// them.
     OtherDrainerDeletes,
     /// Some pods have EvictionHooks, which are assumed to finish within this time limit of the upgrade.
     Deadline(SignedDuration),
@@ -53,7 +60,6 @@ impl Assumption {
             (Check::Surged, true, Self::ReadyBesideOldPod),
             (Check::BusyPod, has_bridge, Self::KarpenterWaits),
             (Check::Unmanaged, has_bridge, Self::OtherDrainerDeletes),
-            (Check::EmptyDir, has_bridge, Self::OtherDrainerDeletes),
         ];
         let made = all
             .into_iter()
@@ -65,6 +71,12 @@ impl Assumption {
 impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::EmptyDirs { workloads, protected } => write!(
+                f,
+                "Workloads with emptyDir volumes: {workloads}. kubectl drain stops at them without --delete-emptydir-data, and \
+                 Drydock's own drain at {protected} of them without --emptydir-pods=evict. Other drainers destroy the volumes; \
+                 -o wide names them."
+            ),
             Self::Admitted => f.write_str("check assumes that admission webhooks and policies accept new pods, and that their images, ServiceAccounts, PriorityClasses, RuntimeClasses, Secrets and ConfigMaps still exist."),
             Self::NoSpareNode => f.write_str("check assumes that no spare node is added. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),
             Self::NodesReturn => f.write_str("check assumes that each node returns with its disks. If nodes are replaced, use --spare-nodes 1."),
@@ -81,8 +93,7 @@ impl fmt::Display for Assumption {
             }
             Self::CapacityForSeveralDrains => f.write_str("check simulates each drain alone. Nodes that are drained at once may compete for room on the other nodes."),
             Self::KarpenterWaits => f.write_str("check assumes that Karpenter drains its nodes. Other drainers do not wait for karpenter.sh/do-not-disrupt."),
-            Self::OtherDrainerDeletes => f.write_str("check assumes that your drainer evicts pods without a controller and pods with emptyDir data. \
-                    Drydock's own drains stop at them."),
+            Self::OtherDrainerDeletes => f.write_str("check assumes that your drainer evicts pods without a controller. Drydock's own drains stop at them."),
             Self::Deadline(limit) => {
                 let [wait, limit] = [time_limit::longest_wait(*limit, SignedDuration::ZERO), *limit]
                     .map(|time| times::seconds(time.as_secs().unsigned_abs()));

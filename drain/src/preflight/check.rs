@@ -71,7 +71,7 @@ fn rules_with_drydock(facts: &ClusterFacts, scenario: &UpgradeScenario) -> Drain
 pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp) -> UpgradePrediction {
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
-    let ours = rules_with_drydock(facts, scenario);
+    let (ours, without_bridge) = (rules_with_drydock(facts, scenario), DrainRules::of(&facts.spec));
     let (plain, node_states) = (rules_without_drydock(), nodes::NodeStates::new(facts));
     let (by_node, mut lost) = (by_node(facts), LostPods::default());
     let (mut effects, mut report) = (
@@ -106,6 +106,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         let (plain_walk, our_walk) = (walk(&cluster, &plain), walk(&cluster, &ours));
         effects.add_evicted(&plain_walk);
         effects.add_evicted(&our_walk);
+        effects.add_empty_dirs(pods, &without_bridge);
         lost.count(
             &cluster,
             packed,

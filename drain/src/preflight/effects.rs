@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use drydock_client::nodemaintenance::PodType;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::accepted::{self, IGNORE_ANNOTATION};
@@ -10,6 +11,7 @@ use super::assumptions::Assumption;
 use super::cluster::IndexedCluster;
 use super::lost_pods::LostPods;
 use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
+use super::parsed_pod::ParsedPod;
 use super::report::Severity::Warns;
 use super::serving;
 use super::upgrade::{
@@ -19,6 +21,9 @@ use super::upgrader::{FindingComparison, has_autoscaler};
 use super::walk::PlanWalk;
 use crate::checks::Check;
 use crate::explain::is_drydock;
+use crate::interceptors::ProtectionLift;
+use crate::plan::{DrainRules, Protection};
+use crate::pods::PodProfile;
 use crate::{budgets, names, pod_fields, pods};
 
 /// The namespace and name of a workload.
@@ -56,6 +61,8 @@ pub(super) struct EffectCollector<'a> {
     /// The workloads that some finding expects to stay up, but that have neither a Service nor a readiness probe to show that a
     /// started pod works.
     unprobed: BTreeSet<Key>,
+    /// The workloads with emptyDir volumes, and whether those block Drydock's own drain.
+    empty_dirs: BTreeMap<Key, bool>,
     pub(super) assumptions: BTreeSet<Assumption>,
     pub(super) has_autoscaler: bool,
 }
@@ -67,6 +74,7 @@ impl<'a> EffectCollector<'a> {
             scenario,
             all: BTreeMap::new(),
             unprobed: BTreeSet::new(),
+            empty_dirs: BTreeMap::new(),
             has_autoscaler: has_autoscaler(cluster.facts),
             assumptions: cluster
                 .webhooks
@@ -88,6 +96,18 @@ impl<'a> EffectCollector<'a> {
     pub(super) fn add_evicted(&mut self, walk: &PlanWalk<'_>) {
         for pod in walk.leaving.iter().filter(|pod| !pods::is_static(&pod.metadata)) {
             self.all.entry(self.key(pod)).or_default();
+        }
+    }
+
+    /// Records which of a node's pods have emptyDir volumes at which `kubectl drain` stops. `rules` are those of Drydock's own drain.
+    pub(super) fn add_empty_dirs(&mut self, pods: &[&ParsedPod], rules: &DrainRules) {
+        for found in pods {
+            let (pod, profile) = (&found.pod, PodProfile::of(&found.pod));
+            if profile.has_empty_dir && profile.is(&PodType::Default) && !pod_fields::is_terminal(pod) {
+                let is_protected = rules.protections(&profile).any(|one| one == Protection::EmptyDir)
+                    && self.cluster.interceptors.of(found).lift != ProtectionLift::Lifted;
+                *self.empty_dirs.entry(self.key(pod)).or_default() |= is_protected;
+            }
         }
     }
 
@@ -208,6 +228,13 @@ impl<'a> EffectCollector<'a> {
             lacks_spares,
             self.scenario.bridge.is_some(),
         ));
+        // The summary before a rollout lists the pods that block it.
+        if !(self.empty_dirs.is_empty() || self.scenario.is_rollout) {
+            self.assumptions.insert(Assumption::EmptyDirs {
+                workloads: self.empty_dirs.len(),
+                protected: self.empty_dirs.values().filter(|blocks| **blocks).count(),
+            });
+        }
         let workloads = self.all.into_iter().map(|((namespace, name), effects)| {
             let findings: Vec<_> = effects
                 .into_iter()

@@ -2,6 +2,8 @@
 //!
 //! A *task* is a pod that runs to completion. A *hook* is an EvictionHook. A *surge* starts the replacement before the eviction.
 
+use std::collections::HashSet;
+
 use drydock_client::nodemaintenance::PodType;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +16,7 @@ use super::report::Severity::{Notes, Warns};
 use super::scheduler::is_tied_to_node;
 use crate::busy::NOT_WAITING;
 use crate::checks::Check;
-use crate::empty_dirs::likely_content;
+use crate::empty_dirs::{self, EmptyDirs, likely_content};
 use crate::local_data::{VolumeContent, written_claims, written_host_path};
 use crate::names::{sanitized, truncated};
 use crate::placement::claims;
@@ -141,22 +143,26 @@ fn unmanaged(pod: &Pod) -> Finding {
     }
 }
 
-fn lost_empty_dir(content: VolumeContent) -> Finding {
-    let message = "The data in the emptyDir volumes of these pods is lost.";
-    match content {
-        VolumeContent::Data => Warns
-            .finding(Check::EmptyDir, message)
-            .because("the data in an emptyDir volume is lost"),
-        VolumeContent::Unknown => Notes
-            .finding(Check::EmptyDir, message)
-            .because("the emptyDir volumes are emptied"),
-        VolumeContent::Cache => Notes
-            .finding(
-                Check::ScratchVolume,
-                "The emptyDir volumes of these pods are disposable or look like caches, and are emptied.",
-            )
-            .because("the caches in emptyDir volumes are emptied"),
-    }
+fn lost_empty_dirs(pod: &Pod) -> Option<Finding> {
+    let (severity, check, cause) = match likely_content(pod)? {
+        VolumeContent::Data => (Warns, Check::EmptyDir, "the data in an emptyDir volume is lost"),
+        VolumeContent::Unknown => (Notes, Check::EmptyDir, "the emptyDir volumes are emptied"),
+        VolumeContent::Cache => (
+            Notes,
+            Check::ScratchVolume,
+            "the caches in emptyDir volumes are emptied",
+        ),
+    };
+    let undeclared = EmptyDirs::of(pod).undeclared;
+    let known: HashSet<&str> = undeclared.iter().map(String::as_str).collect();
+    let disposable = empty_dirs::names(pod).filter(|name| !known.contains(name));
+    let mut names = undeclared.to_vec();
+    names.extend(disposable.map(|name| format!("{name} (disposable)")));
+    let message = format!(
+        "The emptyDir volumes of these pods are lost: {}.",
+        names.join(", ")
+    );
+    Some(severity.finding(check, message).because(cause))
 }
 
 pub(super) fn check(
@@ -198,7 +204,7 @@ pub(super) fn check(
     } else if subject.is_task && !waits {
         findings.extend(lost_work(pod, awaited, work, now));
     }
-    findings.extend(likely_content(pod).map(lost_empty_dir));
+    findings.extend(lost_empty_dirs(pod));
     if found.has_scheduling_group() {
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. Those pods are not checked.";
         findings.push(Warns.finding(Check::PodGroup, message));

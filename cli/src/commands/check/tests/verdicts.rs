@@ -94,3 +94,32 @@ async fn a_data_store_is_not_advised_to_opt_in_and_its_surge_is_a_warning() {
     );
     assert!(!text.contains("Drydock prevents this"), "{text}");
 }
+
+#[tokio::test]
+async fn workloads_with_empty_dirs_are_counted_and_their_volumes_named() {
+    let mut objects = three_nodes();
+    let with = |name: &str| {
+        let volumes = json!([{"name": name, "emptyDir": {}}, {"name": "unused", "emptyDir": {}}]);
+        json!({"volumes": volumes, "containers": [{"volumeMounts": [{"name": name, "mountPath": "/tmp"}]}]})
+    };
+    objects.workload("Deployment", "shop/web", "ab", json!({}), &with("tmp"));
+    objects.workload("Deployment", "shop/api", "a", json!({}), &with("istio-envoy"));
+    objects.workload("DaemonSet", "shop/agent", "abc", json!({}), &with("spool"));
+    for forecast in [
+        objects.check(None, |_| false).await.unwrap(),
+        without_bridge(objects).await,
+    ] {
+        let text = words(&forecast);
+        assert!(
+            text.contains("emptyDir volumes: 2. ") && text.contains("own drain at 1 of them"),
+            "{text}"
+        );
+        let wide = forecast.summary(Detail::Wide).render(999, Colour::Off);
+        for text in [wide, json!(forecast).to_string()] {
+            assert!(
+                text.contains("lost: tmp") && text.contains("istio-envoy (disposable)"),
+                "{text}"
+            );
+        }
+    }
+}
