@@ -98,11 +98,8 @@ impl From<SentPod> for Pod {
             mut spec,
             mut status,
         } = sent;
-        let is_placed_by_creator = metadata
-            .managed_fields
-            .iter()
-            .flatten()
-            .any(SentFields::has_node_name);
+        let mut managers = metadata.managed_fields.iter().flatten();
+        let is_placed_by_creator = managers.any(SentFields::has_node_name);
         let scheduled = status.conditions.iter().find(|one| one.type_ == "PodScheduled");
         let bound_at = scheduled.and_then(|one| one.since.as_ref());
         let bound_at = bound_at

@@ -11,7 +11,6 @@ use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
 use super::{Facts, no_surge, scheduling};
 use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::hints::DOCTOR;
-use crate::placement::{Pinned, Placement, Volumes};
 use crate::surge::{self, Detachment};
 use crate::workloads::owner;
 use crate::{operators, pod_fields, pods, readiness, shell};
@@ -395,7 +394,7 @@ fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advic
     }
     let is_explained = scheduling::spread_advice(facts).is_some();
     let mut advice = Vec::from_iter(unhealthy_pod_advice(unready).filter(|_| !is_explained));
-    if lacks_node(facts, pod) {
+    if scheduling::lacks_node(facts, pod) {
         advice.push(with_command(
             "No schedulable node can run a replacement. First add a node, or complete a maintenance whose work is done:",
             "kubectl drydock status",
@@ -404,17 +403,12 @@ fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advic
     advice
 }
 
-pub(super) fn lacks_node(facts: &Facts<'_>, pod: &Pod) -> bool {
-    let (nodes, volumes) = (Vec::from_iter(&facts.related.nodes), Volumes::new());
-    !nodes.is_empty() && Placement::new(&nodes, &[], &[], &volumes).elsewhere(pod) == Err(Pinned::NoNode)
-}
-
 fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<Advice> {
     let workload = facts
         .related
         .workloads
         .of(pod)
-        .filter(|_| !lacks_node(facts, pod))?;
+        .filter(|_| !scheduling::lacks_node(facts, pod))?;
     let replicas = workload.replicas_to_unblock(budget)?;
     if let Some(command) = workload.scale(replicas) {
         return Some(with_command(

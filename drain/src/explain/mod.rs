@@ -340,6 +340,10 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
     if explanation.blocked.is_none() {
         explanation.blocked = other_drainer::blocked(facts, &explanation);
     }
+    with_advice(facts, explanation)
+}
+
+fn with_advice(facts: &Facts<'_>, mut explanation: Explanation) -> Explanation {
     explanation.advice = advice::advice(facts, &explanation);
     if explanation.blocked.is_some() {
         explanation.advice.splice(0..0, scheduling::spread_advice(facts));
@@ -350,7 +354,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         .blocked
         .map(|blocked| replacement::with_warning(facts, blocked));
     if !matches!(
-        state,
+        explanation.state,
         PodEvictionState::Terminating | PodEvictionState::Evicted | PodEvictionState::LeftAlone
     ) {
         let of_drainer = other_drainer::advice(facts, &explanation);

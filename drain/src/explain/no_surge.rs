@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::steps::{Advice, text_only, with_undo};
-use super::{Explanation, Facts, budget, opt_in, scheduling};
+use super::{Explanation, Facts, opt_in, scheduling};
 use crate::empty_dirs::likely_content;
 use crate::local_data::VolumeContent;
 use crate::surge::{
@@ -80,11 +80,7 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
 }
 
 /// Why this opt-in, together with a rolling update, is not advised, as a clause: it may do harm, or would not free the pod.
-pub(super) fn why_not_advised(
-    facts: &Facts<'_>,
-    workload: &WorkloadSummary,
-    consent: SurgeOptIn,
-) -> Option<String> {
+fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: SurgeOptIn) -> Option<String> {
     let (pod, mut deployment) = (facts.pod?, workload.deployment.clone()?);
     deployment.is_recreated = false;
     let mut present = lasting_facts(facts, pod, workload, &deployment);
@@ -94,7 +90,7 @@ pub(super) fn why_not_advised(
         .iter()
         .any(|one| surge::needs_every_replica(one, deployment.replicas, 0));
     present.is_in_pool = facts.node.and_then(karpenter::node_pool).is_some();
-    present.has_schedulable_node = !budget::lacks_node(facts, pod);
+    present.has_schedulable_node = !scheduling::lacks_node(facts, pod);
     let constraints = pod
         .spec
         .as_ref()
@@ -151,7 +147,8 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     match (&skip, facts.related.workloads.of(pod)) {
         // An unready pod is not surged, so an opt-in would not free it.
         (NoSurgeReason::NotAnnotated(_), Some(workload)) if pod_fields::is_ready(pod) => {
-            opt_in::missing(facts, explanation, workload, &skip)
+            let objection = why_not_advised(facts, workload, SurgeOptIn::Ordinary);
+            opt_in::missing(facts, explanation, workload, &skip, objection.as_deref())
         }
         (NoSurgeReason::SecondWriter(_), Some(workload))
             if why_not_advised(facts, workload, SurgeOptIn::Always).is_none() =>

@@ -6,20 +6,21 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::reason::Reason;
 
 use super::steps::{Advice, text_only, with_command};
-use super::{Explanation, Facts, PodEvictionState, no_surge};
+use super::{Explanation, Facts, PodEvictionState};
 use crate::shell;
-use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SurgeOptIn};
+use crate::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
 use crate::workloads::{WorkloadSummary, owner};
 
-/// The advice for a workload that has not opted in.
+/// The advice for a workload that has not opted in. `objection` says why it should not, as a clause.
 pub(super) fn missing(
     facts: &Facts<'_>,
     explanation: &Explanation,
     workload: &WorkloadSummary,
     skip: &NoSurgeReason,
+    objection: Option<&str>,
 ) -> Vec<Advice> {
     let cause = format!("Drydock does not start a replacement before the eviction: {skip}.");
-    if let Some(why) = no_surge::why_not_advised(facts, workload, SurgeOptIn::Ordinary) {
+    if let Some(why) = objection {
         return vec![text_only(format!("{cause} No opt-in is proposed, since {why}."))];
     }
     let Some(command) = workload.opt_in_command() else {

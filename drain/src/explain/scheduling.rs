@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;
 use super::steps::{Advice, text_only};
-use crate::placement::is_node_ready;
+use crate::placement::{Pinned, Placement, Volumes, is_node_ready};
 use crate::surge::{ClusterLayout, Constraints, HONOR_TAINTS, Topology};
 use crate::{pod_fields, pods};
 
@@ -25,6 +25,12 @@ pub(super) fn layout<'a>(facts: &Facts<'a>) -> ClusterLayout<'a> {
         .pods
         .extend(running.filter_map(|pod| Some((&pod.metadata, *by_name.get(pod_fields::node(pod))?))));
     layout
+}
+
+/// Whether the nodes are known, and none but its own suits the pod.
+pub(super) fn lacks_node(facts: &Facts<'_>, pod: &Pod) -> bool {
+    let (nodes, volumes) = (Vec::from_iter(&facts.related.nodes), Volumes::new());
+    !nodes.is_empty() && Placement::new(&nodes, &[], &[], &volumes).elsewhere(pod) == Err(Pinned::NoNode)
 }
 
 /// Another pod of this pod's workload for which the scheduler has found no node.

@@ -118,24 +118,11 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             without_drydock: outcomes(&cluster, &predictor, &plain, &plain_walk),
             with_drydock: outcomes(&cluster, &predictor, &ours, &our_walk),
         };
-        // The pods that keep Karpenter from beginning the drain affect the Drydock column only if that column shows Karpenter's
-        // drain through our eviction webhook, and not a drain that Drydock runs itself.
-        let karpenter_blockers =
-            upgrader_node.map_or_default(|node| upgrader::karpenter_blockers(&cluster, node, pods));
-        columns.without_drydock.extend(karpenter_blockers.iter().cloned());
-        if let Some(bridge) = &scenario.bridge {
-            columns.with_drydock.extend(karpenter_blockers);
-            bridge.apply(&cluster, &ours, &our_walk.steps, &mut columns);
-            let waits = columns
-                .with_drydock
-                .iter()
-                .any(|judged| judged.finding.check == Check::Hook);
-            let deadline = node.filter(|_| waits).and_then(|node| bridge.deadline_on(node));
-            effects.assumptions.extend(deadline.map(Assumption::Deadline));
+        add_upgrader(&cluster, scenario, &ours, &our_walk, &mut columns, &mut effects);
+        for (pod, warning) in endpoints::lost_with_node(&cluster, pods, &our_walk.leaving) {
+            let warning = FindingOutcome::new(pod, warning, UpgradeOutcome::Unharmed);
+            columns.with_drydock.push(warning);
         }
-        columns
-            .with_drydock
-            .extend(endpoints::lost_with_node(&cluster, pods, &our_walk.leaving));
         effects.add(columns);
     }
     effects.add_lost(&lost);
@@ -154,6 +141,37 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         node_findings: report.into_findings(),
         assumptions,
         has_autoscaler,
+    }
+}
+
+/// Corrects the findings of one node for the program that drains it. `drain` and `walk` are those with Drydock.
+fn add_upgrader<'d>(
+    cluster: &IndexedCluster<'_>,
+    scenario: &UpgradeScenario,
+    drain: &SimulatedDrain<'d>,
+    walk: &PlanWalk<'_>,
+    columns: &mut FindingComparison<'d>,
+    effects: &mut EffectCollector<'_>,
+) {
+    let node = drain
+        .nodes
+        .first()
+        .and_then(|name| cluster.capacity.nodes.get(name).copied());
+    // The pods that keep Karpenter from beginning the drain affect the Drydock column only if that column shows Karpenter's drain
+    // through our eviction webhook, and not a drain that Drydock runs itself.
+    let upgrader_node = node.filter(|_| !scenario.is_rollout);
+    let karpenter_blockers =
+        upgrader_node.map_or_default(|node| upgrader::karpenter_blockers(cluster, node, drain.pods));
+    columns.without_drydock.extend(karpenter_blockers.iter().cloned());
+    if let Some(bridge) = &scenario.bridge {
+        columns.with_drydock.extend(karpenter_blockers);
+        bridge.apply(cluster, drain, &walk.steps, columns);
+        let waits = columns
+            .with_drydock
+            .iter()
+            .any(|judged| judged.finding.check == Check::Hook);
+        let deadline = node.filter(|_| waits).and_then(|node| bridge.deadline_on(node));
+        effects.assumptions.extend(deadline.map(Assumption::Deadline));
     }
 }
 

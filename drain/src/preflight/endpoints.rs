@@ -10,7 +10,6 @@ use super::availability::SimulatedEviction;
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
 use super::losses::WorkOutcome;
-use super::outcome::{FindingOutcome, UpgradeOutcome};
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::PodSummary;
 use super::report::Finding;
@@ -72,7 +71,7 @@ pub(super) fn lost_with_node<'a>(
     cluster: &IndexedCluster<'_>,
     pods: &[&'a ParsedPod],
     leaving: &[&Pod],
-) -> Vec<FindingOutcome<'a>> {
+) -> Vec<(&'a Pod, Finding)> {
     let leaving: HashSet<_> = leaving.iter().copied().map(std::ptr::from_ref).collect();
     let staying = pods.iter().map(|found| &found.pod).filter(|pod| {
         (pods::is_daemon_set_pod(&pod.metadata) || pods::is_static(&pod.metadata))
@@ -95,11 +94,7 @@ pub(super) fn lost_with_node<'a>(
             .into_iter()
             .filter(|pod| counts(cluster, service, pod, None))
         {
-            warnings.push(FindingOutcome::new(
-                pod,
-                finding.clone(),
-                UpgradeOutcome::Unharmed,
-            ));
+            warnings.push((pod, finding.clone()));
         }
     }
     warnings

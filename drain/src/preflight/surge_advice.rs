@@ -95,7 +95,7 @@ pub(super) fn explain_refusal(
         .workloads
         .get(namespace, name)
         .and_then(|one| one.why_no_surge_is_advised());
-    let why = why.unwrap_or("a simulation with it still has findings for the workload");
+    let why = why.unwrap_or("a simulation does not confirm that it helps");
     *message = format!("{message} No opt-in is proposed, since {why}.");
     *cause = format!("{cause}; no opt-in is proposed, since {why}");
 }

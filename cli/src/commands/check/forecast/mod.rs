@@ -132,6 +132,16 @@ impl Forecast {
             .workloads
             .iter()
             .filter(|one| one.opt_in_command.is_none());
+        // Under the bridge, these are the outcomes that Drydock prevents. It has not if the same harm remains possible.
+        let is_credit = self.installation == InstallationState::Bridged && cases == [ONLY_WITHOUT];
+        let remains = |one: &WorkloadPrediction| {
+            if outcome.is_outage() {
+                one.outages.drydock.is_outage()
+            } else {
+                one.drydock <= UpgradeOutcome::MayBlock
+            }
+        };
+        let all = all.filter(|one| !(is_credit && remains(one)));
         let case = |one: &WorkloadPrediction| {
             (
                 one.has(DrainerKind::KubectlDrain, outcome),

@@ -37,6 +37,24 @@ async fn a_workload_that_may_block_is_also_counted_as_going_down() {
 }
 
 #[tokio::test]
+async fn an_outage_that_remains_possible_is_not_listed_as_prevented() {
+    for (scheduler, is_prevented) in [("default-scheduler", true), ("batch", false)] {
+        let mut objects = three_nodes();
+        objects.workload(
+            "Deployment",
+            "shop/web",
+            "a",
+            json!({}),
+            &json!({"schedulerName": scheduler}),
+        );
+        objects.opt_in();
+        let mut forecast = objects.check(None, |_| false).await.unwrap();
+        forecast.installation = InstallationState::Bridged;
+        assert_eq!(words(&forecast).contains("only without Drydock"), is_prevented);
+    }
+}
+
+#[tokio::test]
 async fn each_cause_of_a_block_is_named() {
     let mut objects = three_nodes();
     objects.workload("Pod", "shop/tool", "a", json!({}), &json!({}));
