@@ -117,17 +117,17 @@ impl Protection {
 
     /// What an administrator can do to evict such pods anyway.
     ///
-    /// The patch names its version, since the author of a `v1alpha1` manifest has no such field.
+    /// A maintenance gets a patch that names its version, since the author of a `v1alpha1` manifest has no such field. A rollout
+    /// gets none: its status cuts the messages of its nodes short.
     #[must_use]
     pub fn advise(self, owner: OptionsOwner<'_>) -> String {
-        let (flag, value) = (self.flag(), format!(r#"{{"{}":"Evict"}}"#, self.field()));
-        let (resource, name, spec) = match owner {
-            OptionsOwner::Maintenance(name) => ("nodemaintenances", name, value),
-            OptionsOwner::Rollout(name) => ("noderollouts", name, format!(r#"{{"template":{value}}}"#)),
+        let (flag, field) = (self.flag(), self.field());
+        let alternative = match owner {
+            OptionsOwner::Maintenance(name) => format!(
+                r#"run: kubectl patch nodemaintenances.v1alpha3.coordination.k8s.io {name} --type=merge -p '{{"spec":{{"{field}":"Evict"}}}}'"#
+            ),
+            OptionsOwner::Rollout(name) => format!("set spec.template.{field} of rollout {name} to Evict."),
         };
-        format!(
-            "To evict all such pods anyway, pass {flag}=evict, or run: kubectl patch \
-             {resource}.v1alpha3.coordination.k8s.io {name} --type=merge -p '{{\"spec\":{spec}}}'"
-        )
+        format!("To evict all such pods anyway, pass {flag}=evict, or {alternative}")
     }
 }

@@ -164,8 +164,10 @@ fn the_advice_for_a_maintenance_of_a_rollout_names_the_template() {
     let child = json!({"metadata": {"labels": {noderollout::NAME_LABEL: "pool"}}});
     let child = DrainRules::of_maintenance(&serde_json::from_value(child).unwrap());
     let advice = EmptyDir.advise(child.options_owner("pool-a"));
-    let patch = r#"noderollouts.v1alpha3.coordination.k8s.io pool --type=merge -p '{"spec":{"template":{"emptyDirPods":"Evict"}}}'"#;
-    assert!(advice.ends_with(patch), "{advice}");
+    assert!(
+        advice.contains("spec.template.emptyDirPods of rollout pool "),
+        "{advice}"
+    );
 }
 
 #[test]

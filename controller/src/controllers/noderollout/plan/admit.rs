@@ -107,8 +107,7 @@ pub(super) fn admit<'a>(
             && (member.entry.is_some() || !is_stopped)
             && trigger::is_due(pass, rollout, member)
     };
-    let due = pool.members.iter().filter(|member| may_start(member));
-    let due: Vec<&str> = due.map(|member| member.name).collect();
+    let due: Vec<_> = pool.members.iter().filter(|member| may_start(member)).collect();
     if due.is_empty() {
         let failure =
             (!failed.is_empty()).then(|| (BlockedReason::NodeFailed, describe_failures(&failed).into()));
@@ -117,7 +116,7 @@ pub(super) fn admit<'a>(
     if let Err(obstacle) = check_schedule(rollout, pass.now) {
         // A closed window must not hide that the next one will start no node. An alert would miss that if the windows are short.
         let protected = match obstacle.0 {
-            BlockedReason::Window => ProtectedNodes::of(pass, pool)?.obstacle(rollout, &due),
+            BlockedReason::Window => ProtectedNodes::of(pass, pool)?.obstacle(pool, &due),
             _ => None,
         };
         return blocked(protected.or(Some(obstacle)));
@@ -142,13 +141,14 @@ pub(super) fn admit<'a>(
         return blocked(None);
     }
     let protected = ProtectedNodes::of(pass, pool)?;
-    if let Some(obstacle) = protected.obstacle(rollout, &due) {
+    if let Some(obstacle) = protected.obstacle(pool, &due) {
         return blocked(Some(obstacle));
     }
     let mut postponed = pass.index.postponed(rollout);
     protected.postpone(&mut postponed);
     let mut waiting = pool.order(&pass.index.own, &postponed);
-    waiting.retain(|member| may_start(member) && !postponed.protected.contains(member.name));
+    let held = protected.held(pool, &due);
+    waiting.retain(|member| may_start(member) && !held.contains(member.name));
     // With a `topologyKey`, nodes are processed one zone at a time. If the Nodes of all active members are deleted, the current
     // zone is unknown, so start no node.
     let known = active.iter().find(|member| member.node.is_some());
@@ -166,7 +166,12 @@ pub(super) fn admit<'a>(
             return Ok(StartDecision { starts, obstacle });
         }
     }
-    blocked(obstacle)
+    // A failed node keeps its slot, so what keeps it from its retry also keeps the others waiting.
+    let retries: Vec<_> = due
+        .into_iter()
+        .filter(|one| one.entry.is_some() && active.is_empty())
+        .collect();
+    blocked(protected.obstacle(pool, &retries).or(obstacle))
 }
 
 /// The waiting members of each zone that may start nodes now, in order.

@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::noderollout::NodeRollout;
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::plan::{OptionsOwner, Protection};
-use drydock_drain::rollout::{PostponedNodes, RolloutPool};
+use drydock_drain::rollout::{PostponedNodes, RolloutMember, RolloutPool, is_control_plane};
 
 use super::index::{drain_rules, protection};
 use super::limits::StartObstacle;
@@ -82,20 +81,53 @@ impl<'a> ProtectedNodes<'a> {
             .extend(self.finishing.iter().copied().map(str::to_owned));
     }
 
-    /// Why the rollout is blocked, if a protected pod keeps every one of these nodes from starting.
-    pub(super) fn obstacle(&self, rollout: &NodeRollout, nodes: &[&str]) -> Option<StartObstacle> {
-        let node = nodes.iter().min()?;
-        let BlockingPod {
-            pod,
-            protection,
-            lift,
-        } = self.blocked.get(*node)?;
-        if !nodes.iter().all(|node| self.blocked.contains_key(*node)) {
+    /// The members among `due` that a protected pod keeps from starting.
+    ///
+    /// Unless the action is a reboot, it may upgrade the kubelet, and a worker must not be newer than the control plane. So the
+    /// workers of a zone also wait for a control-plane node of that zone, except for a retry.
+    pub(super) fn held<'m>(&self, pool: &RolloutPool<'_>, due: &[&RolloutMember<'m>]) -> BTreeSet<&'m str> {
+        let is_blocked = |member: &RolloutMember<'_>| self.blocked.contains_key(member.name);
+        let is_worker = |member: &RolloutMember<'_>| !member.node.is_some_and(is_control_plane);
+        let may_upgrade = pool.rollout.spec.action.reboot.is_none();
+        let leading = due
+            .iter()
+            .filter(|member| may_upgrade && is_blocked(member) && !is_worker(member));
+        let zones: BTreeSet<&str> = leading.map(|member| pool.zone(member)).collect();
+        let held = due.iter().filter(|member| {
+            is_blocked(member)
+                || (is_worker(member) && member.entry.is_none() && zones.contains(pool.zone(member)))
+        });
+        held.map(|member| member.name).collect()
+    }
+
+    /// Why the rollout is blocked, if protected pods keep every one of these members from starting.
+    pub(super) fn obstacle(
+        &self,
+        pool: &RolloutPool<'_>,
+        due: &[&RolloutMember<'_>],
+    ) -> Option<StartObstacle> {
+        let (rollout, held) = (pool.rollout, self.held(pool, due));
+        if held.len() < due.len() {
             return None;
         }
-        let others = match nodes.len() {
-            1 => String::new(),
-            count => format!(" All {count} waiting nodes have a protected pod."),
+        let blocked: Vec<_> = held
+            .iter()
+            .filter_map(|node| self.blocked.get_key_value(*node))
+            .collect();
+        let (
+            node,
+            BlockingPod {
+                pod,
+                protection,
+                lift,
+            },
+        ) = blocked.first()?;
+        let others = match (blocked.len(), held.len() - blocked.len()) {
+            (1, 0) => String::new(),
+            (count, 0) => format!(" All {count} waiting nodes have a protected pod."),
+            _ => {
+                " The workers wait for the control-plane nodes, since the action may upgrade them.".to_owned()
+            }
         };
         let message = format!(
             "Node {node} does not start because of pod {}/{}.{others} {} {}",

@@ -57,7 +57,7 @@ fn a_node_with_a_protected_pod_stays_in_service_and_blocks_the_rollout_only_at_i
                 "{reason}: Node n1 does not start because of pod shop/p."
             )));
             assert!(
-                blocked.contains(&json!({"template": {field: "Evict"}}).to_string()),
+                blocked.contains(&format!("spec.template.{field} of rollout r ")),
                 "{blocked}"
             );
             assert_eq!(
@@ -78,6 +78,39 @@ fn a_node_with_a_protected_pod_stays_in_service_and_blocks_the_rollout_only_at_i
             assert_ne!(world.condition(COMPLETE), "");
         }
     }
+}
+
+#[test]
+fn the_workers_of_its_zone_wait_for_a_protected_control_plane_node_unless_they_only_reboot() {
+    for (action, expected) in [(json!({"external": {}}), "n3"), (json!({"reboot": {}}), "n2")] {
+        let mut world = World::new(3, &json!({"topologyKey": "zone", "action": action}));
+        for (node, zone) in [("n1", "a"), ("n2", "a"), ("n3", "b")] {
+            world.label(node, "zone", Some(zone));
+            world.add_agent(node);
+        }
+        world.label("n1", "node-role.kubernetes.io/control-plane", Some(""));
+        let state = world.put_bare_pod("p", "n1", &json!({})).settle().state();
+        assert!(state.starts_with(expected), "{action}: {state}");
+        if expected == "n3" {
+            assert_eq!(world.run_through(), "n3");
+            let blocked = world.blocked();
+            assert!(blocked.starts_with("UnmanagedPod: Node n1"), "{blocked}");
+        }
+    }
+}
+
+#[test]
+fn a_retry_that_a_protected_pod_blocks_names_that_pod() {
+    let action = json!({"job": {"namespace": "ops", "fromCronJob": "patch"}});
+    let mut world = World::new(2, &json!({"action": action}));
+    let job = world.settle().entry("n1").job;
+    world.end_job(&job, "Failed");
+    assert_eq!(world.settle().state(), "n1=Failed/JobFailed");
+    let blocked = world
+        .put_bare_pod("debug", "n1", &json!({}))
+        .retry("n1")
+        .blocked();
+    assert!(blocked.starts_with("UnmanagedPod: Node n1"), "{blocked}");
 }
 
 #[test]
