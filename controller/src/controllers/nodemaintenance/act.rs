@@ -534,8 +534,8 @@ impl PlanExecutor {
 /// Whether the new status is written at once, bypassing the rate limit on status writes. True for the first status, and for a
 /// change of `stageStatuses`, of `cordonedBefore`, or of a condition's status or reason.
 ///
-/// Also true if fewer nodes are selected. A released node that is selected again while the status still lists it would look like
-/// the result of a restore.
+/// Also true if a node is released or no longer selected. If that node came back while the status still listed it, that would look
+/// like the result of a restore.
 fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStatus) -> bool {
     let Some(before) = before else { return true };
     let conditions = |status: &NodeMaintenanceStatus| -> Vec<(String, String, String)> {
@@ -544,7 +544,14 @@ fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStat
             .map(|one| (one.type_.clone(), one.status.clone(), one.reason.clone()))
             .collect()
     };
+    let released = |status: &NodeMaintenanceStatus| {
+        let blockers = status.blockers.iter();
+        blockers
+            .filter(|one| one.reason == drydock_client::nodemaintenance::RELEASED)
+            .count()
+    };
     before.stage_statuses != after.stage_statuses
+        || released(after) > released(before)
         || before.cordoned_before != after.cordoned_before
         || after.selected_nodes < before.selected_nodes
         || conditions(before) != conditions(after)

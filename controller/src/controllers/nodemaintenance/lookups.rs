@@ -138,6 +138,8 @@ impl InterceptorLookups {
     async fn refresh(&self, queries: &[Query], now: Timestamp) {
         let mut due = queries.to_vec();
         due.retain(|query| self.expiry(query).is_none_or(|expiry| expiry <= now));
+        // Begin with the missing and the oldest answers, so that the time limit does not cut off the same pods in each round.
+        due.sort_by_cached_key(|query| self.expiry(query));
         let lookups =
             stream::iter(due).for_each_concurrent(CONCURRENT_LOOKUPS, |query| Box::pin(self.ask(query, now)));
         if tokio::time::timeout(TIME_LIMIT, lookups).await.is_err() {
