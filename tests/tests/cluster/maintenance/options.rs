@@ -181,7 +181,8 @@ async fn a_running_drain_is_escalated_step_by_step() -> Result<()> {
     const SILENT: &str = "options-silent.example.com";
     let cluster = Cluster::shared().await?;
     let (scope, _) = one_node(&cluster, "options-escalation").await?;
-    let rule = scope.create(interceptor(SILENT, &scope.name)).await?;
+    let rule = interceptor(SILENT, &scope.name).spec(json!({"onFailure": "Block"}));
+    let rule = scope.create(rule).await?;
     let request = request_of(&scope.run(pod(&scope.name)).await?);
     scope.protect(pdb(&scope.name, "minAvailable", 1), 1).await?;
 

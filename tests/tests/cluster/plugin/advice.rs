@@ -108,11 +108,16 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
     let name = &format!("advice-{case}");
     let scope = start(cluster, name, &objects(case, name)).await?;
     let drain = scope.path("NodeMaintenance", name);
-    plugin
-        .ok(&format!(
-            "drain {name} --name {name} --unmanaged-pods=block --wait=false"
-        ))
-        .await?;
+    // Only a plan with an entry of its own is strict enough for a deadlock.
+    let plan = if case == "deadlock" {
+        "[{podType: Default, podPriority: 5}]"
+    } else {
+        ""
+    };
+    let flag = if plan.is_empty() { "" } else { "--plan -" };
+    let start =
+        format!("kubectl drydock drain {name} --name {name} --unmanaged-pods=block --wait=false {flag}");
+    run(plugin, &format!("echo '{plan}' | {start}")).await?;
     let text = advice(plugin, name, words, cure).await?;
     if case == "surge" {
         shows(
