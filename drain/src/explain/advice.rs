@@ -7,10 +7,11 @@
 //! A *request* is an EvictionRequest. A *surge* starts a pod's replacement before the eviction. A *hook* is an EvictionHook, and
 //! its *slots* limit how many pods it handles at a time. The *bridge* is our eviction webhook.
 
+mod protected;
+
 use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout;
 use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
@@ -20,12 +21,10 @@ use super::{
     Explanation, Facts, PodEvictionState, blocker, budget, hooks, last_reason_to_leave_last, limit, order,
     sentences as text, victims,
 };
-use crate::empty_dirs::{self, DISPOSABLE_VOLUMES};
 use crate::hints::{CONTROLLER_DOWN, hint};
 use crate::missing_nodes::MissingNodes;
 use crate::owner::ReplicaSetOwner;
 use crate::phrases;
-use crate::plan::Protection;
 use crate::pods::{self, CordonBypass};
 use crate::surge::Detachment;
 use crate::times::until;
@@ -200,13 +199,7 @@ impl PodAdviser<'_> {
                 .unwrap_or_else(|| vec![text_only(text::CORRECT_TEMPLATE)]),
             Reason::NoNodeSelected => self.no_node_selected(),
             Reason::VolumeAttached => self.attached_volumes(),
-            Reason::UnmanagedPod | Reason::EmptyDirPod => {
-                let evict = self.evict(
-                    "An eviction deletes this pod's local data for good. Save the data, then evict the pod:",
-                );
-                let declare = self.declare_volumes().into_iter();
-                declare.chain([evict]).chain(self.for_protected_pod()).collect()
-            }
+            Reason::UnmanagedPod | Reason::EmptyDirPod => self.for_protected_pod(),
             Reason::LoadBalancer => vec![text_only(text::AWAIT_LOAD_BALANCERS)],
             Reason::HookSlot | Reason::HookFailed => self.for_hooks(),
             Reason::HookJobPending => self.intercepted(with_command(
@@ -411,7 +404,7 @@ impl PodAdviser<'_> {
                 );
                 std::iter::once(first)
                     .chain(self.deadlock())
-                    .chain(self.for_protected_pod())
+                    .chain(self.change_options())
                     .collect()
             }
             PodEvictionState::Canceled => vec![self.evict("If the pod still has to be evicted, request its eviction again:")],
@@ -485,42 +478,6 @@ impl PodAdviser<'_> {
                 self.explanation.pod, self.explanation.namespace
             ),
         )
-    }
-
-    /// The advice to declare the pod's emptyDir volumes disposable, if that would end its protection in every drain of its node.
-    fn declare_volumes(&self) -> Option<Advice> {
-        let (pod, protections) = (self.facts.pod?, order::protections(self.facts));
-        let would_end = |(maintenance, protection): &(&NodeMaintenance, Protection)| {
-            *protection == Protection::EmptyDir && protection.heeds_annotations(&maintenance.spec)
-        };
-        (!protections.is_empty() && protections.iter().all(would_end)).then(|| {
-            let value = shell::quoted(&empty_dirs::complete_declaration(pod));
-            with_command(
-                "If the pod can lose these emptyDir volumes, declare them disposable. For later drains, put the same \
-                 annotation into the pod's template:",
-                format!("kubectl annotate {} --overwrite {DISPOSABLE_VOLUMES}={value}", self.pod()),
-            )
-            .risky()
-        })
-    }
-
-    fn for_protected_pod(&self) -> impl Iterator<Item = Advice> {
-        order::protections(self.facts).into_iter().flat_map(|(maintenance, protection)| {
-            let field = protection.field();
-            let text = format!(
-                "The drain does not evict this pod, because the maintenance's {field} is not Evict. To evict all such pods and \
-                 lose their data for good:"
-            );
-            let mut advice = set_option(maintenance, &text, &json!({field: "Evict"}));
-            let labels = maintenance.metadata.labels.as_ref();
-            advice.extend(labels.and_then(|all| all.get(noderollout::NAME_LABEL)).map(|rollout| {
-                text_only(format!(
-                    "To do that on every node of the rollout {rollout}, set its spec.template.{field} to Evict."
-                ))
-                .risky()
-            }));
-            advice
-        })
     }
 
     fn deadlock(&self) -> impl Iterator<Item = Advice> {

@@ -14,7 +14,6 @@ use drydock_client::noderollout::{
 };
 use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
-use drydock_drain::plan::Protection;
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,
 };
@@ -464,25 +463,6 @@ impl RolloutAdviser<'_> {
                 self.command("cancel"),
             ),
         ]
-    }
-
-    /// The advice for a reason that a pod gives, on a node that is being drained or that does not start because of the pod.
-    fn by_pod(&self, reason: &str) -> Vec<Advice> {
-        let mut protections = [Protection::Unmanaged, Protection::EmptyDir].into_iter();
-        let Some(protection) = protections.find(|one| one.reason().as_str() == reason) else {
-            return self.draining();
-        };
-        let mut advice = if self.progress.in_phase(Phase::Draining).next().is_some() {
-            self.draining()
-        } else {
-            let wait = text_only(
-                "The node stays in service, and starts once the pod is gone or no longer protected. Save the pod's data and \
-                 delete it, or ask its owner to. See docs/guides/drain-a-node.md#pods-and-data-that-would-be-lost.",
-            );
-            [wait].into_iter().chain(self.skip_next()).collect()
-        };
-        advice.extend(self.evict_protected(protection));
-        advice
     }
 
     fn draining(&self) -> Vec<Advice> {

@@ -109,11 +109,26 @@ impl RolloutAdviser<'_> {
         self.patch(&text, &json!({"gates": kept}))
     }
 
-    pub(super) fn evict_protected(&self, protection: Protection) -> Vec<Advice> {
-        self.patch(
+    /// The advice for a reason that a pod gives, on a node that is being drained or that does not start because of the pod.
+    pub(super) fn by_pod(&self, reason: &str) -> Vec<Advice> {
+        let mut protections = [Protection::Unmanaged, Protection::EmptyDir].into_iter();
+        let Some(protection) = protections.find(|one| one.reason().as_str() == reason) else {
+            return self.draining();
+        };
+        let mut advice = if self.progress.in_phase(Phase::Draining).next().is_some() {
+            self.draining()
+        } else {
+            let wait = text_only(
+                "The node stays in service, and starts once the pod is gone or no longer protected. Save the pod's data and \
+                 delete it, or ask its owner to. See docs/guides/drain-a-node.md#pods-and-data-that-would-be-lost.",
+            );
+            [wait].into_iter().chain(self.skip_next()).collect()
+        };
+        advice.extend(self.patch(
             "Or change the rollout's template to evict all such pods, on every node. Their data is then lost for good:",
             &json!({"template": {protection.field(): "Evict"}}),
-        )
+        ));
+        advice
     }
 
     fn patch(&self, text: &str, change: &Value) -> Vec<Advice> {
