@@ -20,6 +20,9 @@ use super::scope::SimulatedDrain;
 use crate::surge::annotation;
 use crate::{pod_fields, pods};
 
+pub(super) const ADMIT: &str =
+    "Before you drain, change the pod template or the namespace so that new pods are admitted.";
+
 /// The summed requests and limits of some pods.
 #[derive(Default)]
 struct QuotaUsage {

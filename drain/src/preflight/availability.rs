@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::admission::ADMIT;
 use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
 use super::doubt::Doubt;
@@ -114,8 +115,6 @@ pub(super) fn findings<'a>(
     findings
 }
 
-pub(super) const ADMIT: &str =
-    "Before you drain, change the pod template or the namespace so that new pods are admitted.";
 const NO_ROOM: &str = "there is no room for a replacement";
 const MAKE_ROOM: &str = "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, \
     run check with --spare-nodes 1.";

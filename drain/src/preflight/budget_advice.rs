@@ -103,9 +103,10 @@ pub(super) fn finding(
         PdbBlockCause::Unready | PdbBlockCause::OthersFail => {
             "the PDB allows no eviction while other pods are missing or failing"
         }
-        PdbBlockCause::UsedUp | PdbBlockCause::UsedUpOnAnyNode | PdbBlockCause::UsedUpBySpread => {
-            "the PDB runs out of allowed disruptions"
-        }
+        PdbBlockCause::UsedUp
+        | PdbBlockCause::UsedUpOnAnyNode
+        | PdbBlockCause::UsedUpBySpread
+        | PdbBlockCause::UsedUpByAdmission => "the PDB runs out of allowed disruptions",
         _ => "the PDB allows no disruption",
     };
     let message = format!(

@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::admission::ADMIT;
 use super::facts::ClusterFacts;
 use super::index::{SelectorIndex, namespace};
 use super::pod_summary::PodSummary;
@@ -39,6 +40,7 @@ pub(super) enum PdbBlockCause {
     UsedUp,
     UsedUpOnAnyNode,
     UsedUpBySpread,
+    UsedUpByAdmission,
     NotObserved,
     NotComputable,
     Several,
@@ -60,6 +62,9 @@ impl PdbBlockCause {
             }
             Self::UsedUpBySpread => {
                 "the PDB runs out of allowed disruptions, since a topology spread constraint counts the cordoned node"
+            }
+            Self::UsedUpByAdmission => {
+                "the PDB runs out of allowed disruptions, since a quota, a LimitRange or Pod Security rejects the replacements"
             }
             Self::NotObserved => "Kubernetes has not computed the PDB's status yet",
             Self::NotComputable => "Kubernetes cannot count the pods of the PDB",
@@ -89,6 +94,7 @@ impl PdbBlockCause {
                 "Let the pods run on other nodes, or relax the PDB so that all its pods on one node may be evicted together."
             }
             Self::UsedUpBySpread => HONOR_TAINTS,
+            Self::UsedUpByAdmission => ADMIT,
             Self::AtMinimum => {
                 "Raise minReplicas of the HorizontalPodAutoscaler, so that the PDB has a pod to spare."
             }

@@ -165,22 +165,30 @@ fn keeps_an_endpoint(
         // A hook's call or Job is taken to hand a role over, as it is taken to save a task's work. So is an operator that
         // keeps the pod until then.
         let hands_over = (one.is_prepared && !is_alone && !names_pod) || one.is_up_to_operator;
-        hands_over || (one.surge_outcome.is_surged() && selects_replacement(cluster, service, one.pod))
+        hands_over || (one.surge_outcome.is_surged() && selects_replacement(cluster, service, one.pod, count))
     };
     endpoints.iter().any(stays) || (count > 1 && endpoints.iter().all(waits_for_others))
 }
 
-/// False if the Service selects a label that the pod got after its creation, such as that of a leader.
-fn selects_replacement(cluster: &IndexedCluster<'_>, service: &CountedService, pod: &Pod) -> bool {
+/// False if the Service selects a label that the pod got after its creation, such as that of a leader. Also false if some ready
+/// replicas are not among the `endpoints` of the port, so that the pod's template may lack that port too.
+fn selects_replacement(
+    cluster: &IndexedCluster<'_>,
+    service: &CountedService,
+    pod: &Pod,
+    endpoints: usize,
+) -> bool {
+    let replicas = serving_workload(pod).and_then(|key| cluster.ready.get(&key));
     let template = cluster
         .facts
         .workloads
         .of(pod)
         .and_then(|one| one.template_labels.as_ref());
     template.is_none_or(|labels| {
-        service.selector.iter().all(|(key, value)| {
-            labels.get(key) == Some(value) || ReplicaSetOwner::hash_labels().any(|hash| hash == key)
-        })
+        replicas.is_none_or(|replicas| *replicas <= endpoints)
+            && service.selector.iter().all(|(key, value)| {
+                labels.get(key) == Some(value) || ReplicaSetOwner::hash_labels().any(|hash| hash == key)
+            })
     })
 }
 

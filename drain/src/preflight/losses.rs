@@ -195,7 +195,8 @@ pub(super) fn check(
     }
     if pods::workload(&pod.metadata).is_none() {
         let remedy = if work == WorkOutcome::Killed && !seems_endless(pod, now) {
-            Some(remedy(pod, now))
+            // A hook that may give up would leave the pod blocking Drydock's own drain.
+            Some("An EvictionHook with spec.wait and onFailure: Block lets the pod finish first.")
         } else {
             (is_interrupted && !subject.is_prepared && operators::of_pod(&pod.metadata).is_none())
                 .then_some(AWAIT_OWNER)

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::availability::{ADMIT, LastingLoss};
+use super::admission::ADMIT;
+use super::availability::LastingLoss;
 use super::budget_advice::operator_that_may_relax;
 use super::cluster::IndexedCluster;
 use super::disruptions::{allowed, show_command};

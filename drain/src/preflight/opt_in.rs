@@ -61,10 +61,13 @@ pub fn propose(
         for one in workload.findings.iter_mut().filter(|one| !one.is_accepted) {
             match (one.surge_change, confirmed) {
                 (Some(_), Some(change)) => {
-                    one.remedy = Some(surge_advice::remedy(facts, &own, change, one.check))
+                    one.remedy = Some(surge_advice::remedy(facts, &own, change, one.check));
                 }
                 (Some(SurgeChange::OnlyOptIn), None) => {
                     surge_advice::explain_refusal(facts, &own, &mut one.message.text, &mut one.cause);
+                    if one.check == Check::SingleReplica {
+                        one.remedy.get_or_insert("Accept the downtime, or run two replicas with a PDB if the application supports that.");
+                    }
                 }
                 _ => {}
             }
@@ -91,9 +94,14 @@ fn add_commands(
         let mut is_final = true;
         for one in after.workloads.iter().filter(|one| !is_helped(one)) {
             // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
-            is_final &= commands.remove(&key(one)).is_none() || is_unchanged(present, one);
+            is_final &= commands.remove(&key(one)).is_none() || same_workload(present, one) == Some(one);
         }
-        if is_final && !commands.is_empty() {
+        // A further surge can take the room in a quota that another workload of the namespace needs for its own.
+        let worsened = after.workloads.iter().filter(|one| is_worsened(present, one));
+        let crowded: BTreeSet<_> = worsened.map(|one| &one.namespace).collect();
+        let before = commands.len();
+        commands.retain(|(namespace, _), _| !crowded.contains(namespace));
+        if is_final && commands.len() == before && !commands.is_empty() {
             return add_promise(present, after, commands);
         }
     }
@@ -126,10 +134,18 @@ fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String
     surge_advice::lacks_opt_in(facts, &key(workload)).then(|| summary.opt_in_command())?
 }
 
-fn is_unchanged(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool {
+fn same_workload<'a>(
+    present: &'a UpgradePrediction,
+    after: &WorkloadPrediction,
+) -> Option<&'a WorkloadPrediction> {
     let (all, wanted) = (&present.workloads, (&after.namespace, &after.name));
     let found = all.binary_search_by(|one| (&one.namespace, &one.name).cmp(&wanted));
-    found.is_ok_and(|index| all.get(index) == Some(after))
+    all.get(found.ok()?)
+}
+
+fn is_worsened(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool {
+    let is_safe = |one: &WorkloadPrediction| one.drydock == UpgradeOutcome::Unharmed;
+    !is_safe(after) && same_workload(present, after).is_some_and(is_safe)
 }
 
 /// Whether a surge keeps the workload unharmed, and nothing speaks against it.

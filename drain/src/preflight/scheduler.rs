@@ -304,6 +304,21 @@ impl<'a> ReplacementScheduler<'a> {
         )
     }
 
+    /// Whether the replacement requests more than the running pod, which then does not prove that it fits its own node.
+    pub(super) fn grows(&self, pod: &Pod) -> bool {
+        let sized = self
+            .cluster
+            .limits
+            .with_defaults(self.drain.replacement_size(pod));
+        if std::ptr::eq(&raw const *sized, pod) {
+            return false;
+        }
+        let (present, needed) = (requests(pod), requests(&sized));
+        needed
+            .iter()
+            .any(|(name, amount)| *amount > present.get(name).copied().unwrap_or_default())
+    }
+
     /// Whether the pod's replacement could run on the pod's own node, once that is back in service. A running pod proves nothing:
     /// the scheduler ignores the labels, taints and neighbors that its node has gained or lost since.
     pub(super) fn can_return(&self, pod: &Pod) -> bool {

@@ -204,12 +204,15 @@ impl<'a> Simulation<'a> {
             return Some(LastingLoss::Refused(why));
         }
         let unschedulable = || {
-            let cause =
-                (!self.scheduler.can_return(pod)).then(|| self.scheduler.find(pod, false).err())??;
-            Some(format!(
-                "the pod no longer suits its own node, and {}",
-                cause.cause()
-            ))
+            let change = if !self.scheduler.can_return(pod) {
+                "the pod no longer suits its own node"
+            } else if self.scheduler.grows(pod) {
+                "the replacement requests more than the running pod"
+            } else {
+                return None;
+            };
+            let cause = self.scheduler.find(pod, false).err()?;
+            Some(format!("{change}, and {}", cause.cause()))
         };
         let likely = self.admission.rejection(pod, false).or_else(unschedulable);
         likely
@@ -376,7 +379,7 @@ impl<'a> Simulation<'a> {
             let message = format!("A replacement for {workload} cannot be created: {cause}.");
             if is_evicted {
                 self.admission.free(pod);
-                self.record_unreplaced(pod, cause, PdbBlockCause::UsedUpOnAnyNode);
+                self.record_unreplaced(pod, cause, PdbBlockCause::UsedUpByAdmission);
             }
             return Some(
                 Warns
@@ -393,7 +396,9 @@ impl<'a> Simulation<'a> {
             Err(cause) if is_evicted && comes_back.is_none() => {
                 let for_pdb = match cause {
                     Unschedulable::CountsCordoned(_) => PdbBlockCause::UsedUpBySpread,
-                    _ if is_tied_to_node(&self.cluster.capacity, pod) => PdbBlockCause::UsedUpOnAnyNode,
+                    _ if is_tied_to_node(&self.cluster.capacity, pod) || !self.scheduler.can_return(pod) => {
+                        PdbBlockCause::UsedUpOnAnyNode
+                    }
                     _ => PdbBlockCause::UsedUp,
                 };
                 self.record_unreplaced(pod, cause.to_string(), for_pdb);

@@ -1,4 +1,4 @@
-//! Finds the StatefulSets that may not bring an evicted pod back, because another of their pods is stuck.
+//! Finds the StatefulSets that may not bring an evicted pod back, because another of their pods is stuck or missing.
 //!
 //! See `processReplica` in
 //! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/statefulset/stateful_set_control.go>.
@@ -16,7 +16,8 @@ use crate::{pod_fields, pods};
 
 #[derive(Default)]
 struct Members {
-    count: usize,
+    /// Ascending.
+    ordinals: Vec<i32>,
     /// The lowest ordinal of a pod that is not expected to become ready.
     first_stuck: Option<i32>,
 }
@@ -43,13 +44,16 @@ impl<'a> StatefulSets<'a> {
             };
             let members = sets.entry(set).or_default();
             let stuck = (!pod.is_ready && pod.is_stuck(now)).then(|| ordinal(&pod.name));
-            members.count += 1;
+            members.ordinals.push(ordinal(&pod.name));
             members.first_stuck = members.first_stuck.into_iter().chain(stuck).min();
+        }
+        for members in sets.values_mut() {
+            members.ordinals.sort_unstable();
         }
         Self(sets)
     }
 
-    /// Whether the pod's replacement may wait for a stuck pod with a lower ordinal, or be made from the template of an update
+    /// Whether the pod's replacement may wait for a stuck or missing pod with a lower ordinal, or be made from the template of an update
     /// that does not progress.
     pub(super) fn may_not_return(&self, pod: &Pod, workload: Option<&WorkloadSummary>) -> bool {
         let Some(members) = set_of(&pod.metadata).and_then(|set| self.0.get(&set)) else {
@@ -59,11 +63,15 @@ impl<'a> StatefulSets<'a> {
             return members.first_stuck.is_some();
         };
         let own = ordinal(pod_fields::name(pod));
-        let waits = !workload.starts_pods_in_parallel && members.first_stuck.is_some_and(|stuck| stuck < own);
+        let is_short = members.ordinals.len() < set.replicas;
+        let lower = members.ordinals.partition_point(|other| *other < own);
+        let may_lack_lower = is_short && i32::try_from(lower).is_ok_and(|lower| lower < own);
+        let waits = !workload.starts_pods_in_parallel
+            && (may_lack_lower || members.first_stuck.is_some_and(|stuck| stuck < own));
         let is_updated = own >= set.first_updated
             && pod_fields::label(pod, "controller-revision-hash") != Some(set.update_revision.as_str());
         // An update also stops if admission rejects its pods.
-        let lacks_pod = members.count < set.replicas && !set.update_revision.is_empty();
+        let lacks_pod = is_short && !set.update_revision.is_empty();
         waits || (is_updated && (members.first_stuck.is_some() || lacks_pod))
     }
 }

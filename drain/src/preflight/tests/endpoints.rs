@@ -136,6 +136,21 @@ fn a_pod_without_a_named_target_port_is_no_endpoint_of_that_port() {
 }
 
 #[test]
+fn a_surge_may_not_save_a_port_that_only_some_replicas_have() {
+    let named = json!([{"name": "write", "containerPort": 80}]);
+    let uneven = upgraded("ab")
+        .pdb(2, 1)
+        .with("deployment.spec.template.metadata.labels", json!({"app": "web"}))
+        .with("services", json!([service("db", &json!({"app": "web"}))]))
+        .with("services.0.spec.ports", json!([{"targetPort": "write"}]))
+        .with("pods.0.spec.containers.0.ports", named.clone());
+    uneven.ends("Down MayGoDown");
+    uneven
+        .with("pods.1.spec.containers.0.ports", named)
+        .ends("Unharmed Unharmed");
+}
+
+#[test]
 fn a_service_that_a_pod_owns_does_not_make_it_a_server() {
     let hook = json!({"podSelector": {}, "wait": {}, "timeoutSeconds": 100});
     let owned = |kind: &str, name: &str| {

@@ -44,6 +44,21 @@ fn a_workload_is_proposed_if_it_then_stays_up_or_stops_blocking() {
 }
 
 #[test]
+fn no_workload_is_proposed_whose_surge_would_take_the_quota_of_another() {
+    for (pods, is_proposed) in [("3", false), ("4", true)] {
+        let api = json!({"name": "api", "namespace": "shop", "annotations": {SURGE_ANNOTATION: "true"}});
+        let scene = by_default("aa")
+            .with("deployment.spec.replicas", 1)
+            .with("deployments", json!([{"metadata": api}]))
+            .with("pods.1.metadata.ownerReferences.0.name", "api-h")
+            .with("quotas", super::surges::quota("2", pods));
+        let all = proposal(&scene, &UpgradeScenario::default()).workloads;
+        assert_eq!(all[0].after_opt_in, UpgradeOutcome::Unharmed, "{all:#?}");
+        assert_eq!(all[1].opt_in_command.is_some(), is_proposed, "{all:#?}");
+    }
+}
+
+#[test]
 fn no_workload_is_proposed_that_a_guard_excludes_or_that_an_opt_in_would_not_help() {
     let (single, template) = (by_default("a"), "deployment.spec.template.spec");
     let mount = json!([{"volumeMounts": [{"name": "files"}]}]);

@@ -501,6 +501,11 @@ fn a_stuck_pod_of_a_stateful_set_may_keep_the_others_from_returning() {
             false,
         ),
         (updating(without_last.clone()), true),
+        (without_last.with("pods.0.metadata.name", "web-2"), true),
+        (
+            parallel(without_last.with("pods.0.metadata.name", "web-2")),
+            false,
+        ),
         (without_last, false),
         (stuck(2), false),
         (stuck(2).with("sets", json!([])), true),
@@ -550,6 +555,11 @@ fn a_replacement_gets_the_present_defaults_of_a_limit_range() {
     let (fine, doubtful) = ("Unharmed Unharmed", "MayBlock MayBlock");
     raised("500m", "1").ends(fine);
     raised("1", "2").ends(fine);
+    assert!(
+        raised("5", "99")
+            .ends(doubtful)
+            .mentions("requests more than the running pod")
+    );
     assert!(raised("1", "1").ends(doubtful).mentions("allows no further pod"));
     // The first replacement is admitted, and the second is not.
     raised("1", "1500m").ends(doubtful);

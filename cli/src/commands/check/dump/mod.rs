@@ -385,6 +385,9 @@ impl Dump {
     }
 }
 
+/// The `apiVersion` of Helm's `Chart.yaml`, which has no kind. No object has this version, nor one that begins with it.
+const CHART_API_VERSION: &str = "v2";
+
 impl Sink for Dump {
     fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError> {
         if !json.starts_with('{') {
@@ -415,7 +418,7 @@ impl Sink for Dump {
         let (head, items): (TypeHeader, _) =
             (parse(json, line)?, std::mem::take(&mut self.items_without_kind));
         let (api_version, kind) = match (head.api_version.as_str(), head.kind.as_str()) {
-            (Some(_), None) if stored_name(json).is_none() => {
+            (Some(version), None) if version != CHART_API_VERSION && stored_name(json).is_none() => {
                 return Err(DumpError::Invalid(
                     line,
                     "the object has no kind; is the file truncated?".to_owned(),

@@ -577,6 +577,8 @@ fn another_programs_document_is_skipped_and_counted_but_a_cut_list_is_not() {
         "items:\n",
         "base: &base {a: 1}\nitems:\n- &first {b: 2}\n- *first\n- <<: *base\n",
         "- &first a\n- *first\n",
+        "items:\n- !Ref x\n",
+        "apiVersion: v2\nname: shop\nversion: 1.0.0\n",
         r#"{"items": ["a", "b", {"c": 1}]}"#,
         r#"{"items": [{"c": 1}, 1, {"c": 2}, 2], "total": 4}"#,
         "[1, 2]",

@@ -168,7 +168,12 @@ impl Document {
         {
             return dump.add_document(&json!({"kind": kind}).to_string(), self.rest.line);
         }
-        let mut document = self.rest.decode()?;
+        let is_foreign = !(has_objects || self.rest.seems_to_be_object());
+        let mut document = match self.rest.decode() {
+            // Only other programs have tags of their own, such as `!Ref`.
+            Err(DumpError::Invalid(_, why)) if is_foreign && why.contains("unsupported tag") => json!({}),
+            decoded => decoded?,
+        };
         // Pass on items in flow style (`items: [...]`) now, since splitting by indentation has missed them.
         if let Some(Value::Array(items)) = document.get_mut("items").map(Value::take) {
             for item in items {
