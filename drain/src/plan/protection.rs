@@ -96,7 +96,7 @@ impl Protection {
             Self::Unmanaged => "No controller would recreate the pod.".to_owned(),
             Self::EmptyDir if self.heeds_annotations(spec) => format!(
                 "The pod's emptyDir volumes would be lost: {names}. If they are disposable, list them in the pod's annotation \
-                 {DISPOSABLE_VOLUMES}."
+                 {DISPOSABLE_VOLUMES}, without spaces."
             ),
             Self::EmptyDir => {
                 let names = if volumes.is_empty() {

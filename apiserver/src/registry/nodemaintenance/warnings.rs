@@ -4,8 +4,8 @@
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 
 /// The proposal behind v1alpha1 evicts every pod at once, and that version has neither the options nor the blockers.
-pub(super) const PODS_ARE_PROTECTED: &str = "pods without a controller or with emptyDir data block this drain, and busy pods \
-    delay it: the blockers and the options that evict such pods are only in v1alpha3; run kubectl drydock status";
+pub(super) const PODS_ARE_PROTECTED: &str = "pods without a controller or with emptyDir data are protected, and would block \
+    this drain: the blockers and the options that evict such pods are only in v1alpha3; run kubectl drydock status";
 
 /// The most warnings about empty selector terms for one object.
 const MAX_WARNINGS: usize = 10;

@@ -97,7 +97,13 @@ pub(super) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
         }
         (None, _) => attempt.fail(&NodeReason::JobFailed, &format!("Job {name} was deleted.")),
         (_, Some(failure)) => {
-            let message = format!("Job {name} failed: {}", jobs::cause(failure));
+            let message = match jobs::cause(failure) {
+                // Kubernetes words this by the rule that the rollout has added, which the Job's author has never seen.
+                cause if cause.contains("has condition DisruptionTarget") => {
+                    format!("The pod of Job {name} was evicted or shut down, so the action may be half done.")
+                }
+                cause => format!("Job {name} failed: {cause}"),
+            };
             let since = failure.last_transition_time.as_ref();
             // If the Job reboots the node, the shutdown may kill its pod and so fail the Job. Keep waiting for the reboot, unless
             // the node is still ready after `SHUTDOWN_GRACE`.
