@@ -8,6 +8,7 @@ use super::facts::ClusterFacts;
 use super::report::{Finding, Severity, SurgeChange};
 use crate::checks::Check;
 use crate::surge::{NoSurgeReason, SURGE_ANNOTATION};
+use crate::workloads::WorkloadSummary;
 
 /// The namespace and name of a workload.
 pub(super) type Key = (String, String);
@@ -94,7 +95,7 @@ pub(super) fn explain_refusal(
     let why = facts
         .workloads
         .get(namespace, name)
-        .and_then(|one| one.why_no_surge_is_advised());
+        .and_then(WorkloadSummary::why_no_surge_is_advised);
     let why = why.unwrap_or("a simulation does not confirm that it helps");
     *message = format!("{message} No opt-in is proposed, since {why}.");
     *cause = format!("{cause}; no opt-in is proposed, since {why}");

@@ -226,7 +226,7 @@ fn targets<'a>(
                     found,
                     declared,
                     is_protected: matches!(treatment, PodTreatment::Block(..)),
-                })
+                });
             }
             _ => nodes_keeping_daemon_sets.extend(facts.is_own(pod).then(|| pod_fields::node(pod))),
         }

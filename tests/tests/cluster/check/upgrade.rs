@@ -224,7 +224,7 @@ impl Upgrade<'_> {
         if !pods.iter().any(|pod| app.serves(pod)) && !is_failing {
             self.harms.entry(app.name.clone()).or_insert(Harm::Down);
         }
-        let mut left = pods.to_vec();
+        let mut left = pods.clone();
         left.retain(|pod| node.is_some_and(|node| pod["spec"]["nodeName"] == node));
         let is_closed = budget.is_some_and(|budget| {
             let status = &budget["status"];

@@ -25,6 +25,7 @@ struct Block {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Document {
     /// The document without its list items.
     rest: Block,
