@@ -132,14 +132,17 @@ fn cordoned_before(
 /// The statuses of as many nodes as fit into `MAX_NODE_STATUS_BYTES`. Nodes that wait for a pod or a volume at their current step
 /// come first, and drained nodes last.
 ///
-/// Only nodes with a record are listed, so that the `recovery` module can conclude that a listed node without a record has lost
-/// it.
+/// Only nodes whose record names this maintenance are listed, so that a listed node without a record shows a loss or a restore.
+/// The record of another maintenance proves nothing: that one may end before this one has cordoned the node.
 fn node_statuses(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Vec<NodeStatus> {
     fn order<'a>(one: &NodeProgress<'a>) -> (bool, bool, &'a str) {
         (one.is_drained(), !one.has_targets(), &one.node.facts.name)
     }
     let mut nodes = progress.nodes_of(maintenance);
-    nodes.retain(|one| one.node.record.is_some());
+    nodes.retain(|one| {
+        let mut recorded = one.node.record.iter().flat_map(|record| &record.maintenances);
+        recorded.any(|named| named.is(&maintenance.name, &maintenance.uid))
+    });
     nodes.sort_by_key(order);
     let mut bytes = 0;
     nodes
