@@ -260,8 +260,8 @@ impl Stores {
         Some(stall)
     }
 
-    /// Why the process should fail its readiness probe, and so leave its Service: an initial list is still awaited, or an
-    /// essential watch has failed for `grace`. Empty if the process is ready.
+    /// Why the process should fail its readiness probe, and so leave its Service: an initial list is still awaited, an
+    /// essential watch has failed for `grace`, or a webhook's configuration is forbidden. Empty if the process is ready.
     ///
     /// Time in which kube-apiserver is down does not count towards `grace`. Nobody can evict a pod then. The kubelet could report
     /// this process's pod unready only once kube-apiserver is back, so the pod would leave the Service just when evictions
@@ -277,7 +277,21 @@ impl Stores {
             self.interceptors.resource(),
         ];
         let is_excused = |watch: &dyn Watch| is_server_down && drydock_kinds.contains(&watch.resource());
-        self.why_unfit(grace, |watch| self.stall_of(watch).filter(|_| !is_excused(watch)))
+        let mut reasons = self.why_unfit(grace, |watch| self.stall_of(watch).filter(|_| !is_excused(watch)));
+        reasons.extend(self.forbidden_webhook_configurations());
+        reasons
+    }
+
+    /// A replica that may not read a webhook's configuration does not know the webhook's secret path, and so fails every call. If
+    /// that replica turned ready, an upgrade would replace the pods that still work.
+    fn forbidden_webhook_configurations(&self) -> Vec<Unfit> {
+        self.collect(|watch, _| {
+            let (resource, state) = (watch.resource(), watch.state());
+            (resource.ends_with("webhookconfigurations") && state.is_first_list_forbidden()).then(|| Unfit {
+                what: format!("no permission to list and watch {resource}"),
+                cause: state.failure().map(|failure| failure.cause),
+            })
+        })
     }
 
     /// Why the caches are not fit to act on, as a message; `None` if they are. `grace` is how long an essential watch may fail.
@@ -595,6 +609,22 @@ mod tests {
                 advance(Duration::from_secs(4)).await;
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_forbidden_first_list_of_a_webhook_configuration_keeps_a_replica_unready() {
+        use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+        let stores = empty_stores();
+        let (_, configurations) = Informer::<ValidatingWebhookConfiguration>::new(|_| {});
+        lock(&stores.registered).push(Arc::new(configurations.clone()));
+        let is_ready_after = |code| {
+            configurations.health().failed_with(Some(code), String::new());
+            stores.not_serving(GRACE, false).is_empty()
+        };
+        assert_eq!([404, 403, 503].map(is_ready_after), [true, false, false]);
+        assert_eq!(stores.not_ready(GRACE), None, "it may still lead");
+        configurations.health().delivered();
+        assert!(is_ready_after(403), "it knows the path");
     }
 
     #[tokio::test(start_paused = true)]

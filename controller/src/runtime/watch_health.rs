@@ -68,6 +68,8 @@ struct State {
     /// Whether a list or watch request is waiting for its response.
     is_opening: bool,
     was_delivered: bool,
+    /// Whether any list or watch has got a 403.
+    was_forbidden: bool,
     /// When the first list was complete, if errors came before it.
     listed_late_at: Option<Instant>,
     /// The time of the last error that further retries are unlikely to cure. See [`WatchHealth::is_overdue`].
@@ -277,11 +279,19 @@ impl WatchHealth {
         };
         self.fail(cause, grace);
         let mut state = lock(&self.0);
+        state.was_forbidden |= code == Some(403);
         if is_unavailable(code) {
             state.server = ServerContact::Unavailable;
         } else {
             state.answered();
         }
+    }
+
+    /// Whether the first list has got a 403, and has not succeeded since.
+    #[must_use]
+    pub fn is_first_list_forbidden(&self) -> bool {
+        let state = lock(&self.0);
+        state.was_forbidden && !state.was_delivered
     }
 
     /// When the first list was complete, if errors came before it.

@@ -34,7 +34,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use self::checks::network::{self, NetworkFacts, Probe};
-use self::checks::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, reviews};
+use self::checks::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, for_webhooks, reviews};
 use self::checks::rehearsal::Rehearsal;
 use self::checks::scheduling::{GATE, OWN_EVICTIONS, PREEMPTION};
 use self::checks::{
@@ -373,6 +373,7 @@ async fn review_components(
                 (_, true) => [FOR_SURGE, FOR_ARGO].concat(),
             };
             wanted.extend(reviews(&for_surges, namespace));
+            wanted.extend(for_webhooks(facts));
         }
         (
             component,

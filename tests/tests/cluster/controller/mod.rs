@@ -8,3 +8,4 @@ mod metrics;
 pub(crate) mod monitoring;
 mod pdb_outage;
 mod server_outage;
+mod webhook_permission;

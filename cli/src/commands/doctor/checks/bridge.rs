@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt as _;
 
 use super::broken_webhooks::{REPAIR_WEBHOOK, is_unreachable};
+use super::permissions::cannot_read;
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling};
 use crate::components;
 use crate::controller::CONTROLLER;
@@ -131,7 +132,7 @@ fn reachability(facts: &Facts) -> Finding {
         (false, true) => CHECK.failed(format!("The webhook {WEBHOOK} is missing. {UNPROTECTED}"), reapply(facts)),
         // The webhook answered the probe, so the bridge is on although the argument is missing: the flag can also come from a
         // file or the environment.
-        (true, false) if matches!(facts.is_bridge_reached, Ok(Some(true))) => probed(facts),
+        (true, false) if is_reached(facts) => probed(facts),
         (true, false) => CHECK.warning(
             format!("The webhook {WEBHOOK} exists, but no controller has the argument --eviction-bridge."),
             Fix::new(
@@ -140,6 +141,10 @@ fn reachability(facts: &Facts) -> Finding {
                 format!("kubectl delete validatingwebhookconfiguration {WEBHOOK}"),
             ),
         ).leaves_unprotected(true),
+        (true, true) if cannot_read(facts, AdmissionWebhook::EVICTIONS) && !is_reached(facts) => CHECK.failed(
+            format!("The controller may not list and watch the webhook {WEBHOOK}, and so lacks its secret path. {UNPROTECTED}"),
+            facts.reapply(Some("bridge/rbac.yaml")),
+        ),
         (true, true) if !facts.has_ready_controller() => CHECK.failed(
             format!("No controller is ready to serve the webhook {WEBHOOK}."),
             facts.unready_controller(),
@@ -150,6 +155,10 @@ fn reachability(facts: &Facts) -> Finding {
         ),
         (true, true) => probed(facts),
     }
+}
+
+const fn is_reached(facts: &Facts) -> bool {
+    matches!(facts.is_bridge_reached, Ok(Some(true)))
 }
 
 fn lacks_secret(facts: &Facts) -> bool {

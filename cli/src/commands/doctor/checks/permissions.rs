@@ -1,9 +1,11 @@
 //! Checks that the user and Drydock's components have the RBAC permissions that they need.
 
+use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::API_SERVICE;
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
+use crate::components;
 use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
 
@@ -121,6 +123,43 @@ pub(crate) const FOR_SURGE: &[Rule] = &[
     ("list watch", "replicasets.apps", "", ""),
 ];
 
+/// The controller's flags that make it serve a webhook.
+const WEBHOOK_FLAGS: [(&str, AdmissionWebhook); 4] = [
+    ("--eviction-bridge", AdmissionWebhook::EVICTIONS),
+    ("--eviction-bridge", AdmissionWebhook::OWN_EVICTIONS),
+    ("--preemption-bridge", AdmissionWebhook::PREEMPTIONS),
+    ("--daemonset-gate", AdmissionWebhook::DAEMON_SET_PODS),
+];
+
+/// As [`reviews`], for the permissions with which the controller reads the secret paths of the webhooks that it serves.
+pub(crate) fn for_webhooks(facts: &Facts) -> Vec<(String, Value)> {
+    let controller = facts.workload(CONTROLLER);
+    let is_set =
+        |flag| controller.is_some_and(|one| components::flag(&one.spec.template, flag) == Some("true"));
+    let served = WEBHOOK_FLAGS.into_iter().filter(|(flag, _)| is_set(flag));
+    served.flat_map(|(_, webhook)| for_webhook(webhook)).collect()
+}
+
+fn for_webhook(webhook: AdmissionWebhook) -> impl Iterator<Item = (String, Value)> {
+    let resource = if webhook.is_mutating {
+        "mutatingwebhookconfigurations.admissionregistration.k8s.io"
+    } else {
+        "validatingwebhookconfigurations.admissionregistration.k8s.io"
+    };
+    let all = reviews(&[("list watch", resource, "", webhook.configuration)], "").into_iter();
+    all.map(move |(words, attributes)| (format!("{words} {}", webhook.configuration), attributes))
+}
+
+/// Whether the controller is known to lack a permission to read this webhook's configuration.
+pub(super) fn cannot_read(facts: &Facts, webhook: AdmissionWebhook) -> bool {
+    let of_controller = facts
+        .denied
+        .iter()
+        .filter(|(component, _)| *component == CONTROLLER);
+    let mut denied = of_controller.flat_map(|(_, read)| read.iter().flatten());
+    denied.any(|one| for_webhook(webhook).any(|(words, _)| words == *one))
+}
+
 /// Expands the rules into single permissions, each as text for the user and as the `resourceAttributes` of an access review.
 pub(crate) fn reviews(rules: &[Rule], own_namespace: &str) -> Vec<(String, Value)> {
     let mut reviews = Vec::new();
@@ -155,6 +194,8 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     for (component, read) in &facts.denied {
         let fix = facts.reapply(match *component {
             SERVER => Some("rbac/apiserver.yaml"),
+            // The roles for the webhooks are in other files.
+            CONTROLLER if AdmissionWebhook::ALL.iter().any(|one| cannot_read(facts, *one)) => None,
             CONTROLLER => Some("rbac/controller.yaml"),
             _ => None,
         });

@@ -273,3 +273,19 @@ fn a_webhook_that_cannot_be_called_before_the_bridge_is_to_be_repaired() {
         "{report}"
     );
 }
+
+#[test]
+fn a_controller_that_may_not_read_the_webhook_is_blamed_instead_of_a_firewall() {
+    let mut facts = protected();
+    let needed = crate::commands::doctor::checks::permissions::for_webhooks(&facts);
+    let names: Vec<_> = needed.iter().map(|(_, review)| &review["name"]).collect();
+    let (bridge, own) = ("drydock-eviction-bridge", "drydock-own-evictions");
+    assert_eq!(names, [bridge, bridge, own, own]);
+    facts.denied[1].1 = Ok(needed.into_iter().map(|(words, _)| words).collect());
+    facts.is_bridge_reached = Ok(Some(false));
+    let text = text::render(&diagnose(&facts), 999, Colour::Off);
+    assert!(
+        text.contains("may not list validatingwebhookconfigurations") && !text.contains("firewall"),
+        "{text}"
+    );
+}
