@@ -289,6 +289,19 @@ pub fn describe(budget: &PodDisruptionBudget) -> String {
     }
 }
 
+/// What the PDBs that select one pod mean for its eviction, as a sentence. There must be at least one.
+#[must_use]
+pub fn describe_all(selecting: &[&PodDisruptionBudget]) -> String {
+    if let [only] = selecting {
+        return describe(only);
+    }
+    let names: Vec<&str> = selecting.iter().map(|budget| name(budget)).collect();
+    format!(
+        "More than one PDB selects the pod, so Kubernetes rejects its eviction: {}.",
+        names.join(", ")
+    )
+}
+
 /// Since when the PDB has allowed a disruption, if it does.
 #[must_use]
 pub fn allows_disruption_since(budget: &PodDisruptionBudget) -> Option<Timestamp> {

@@ -137,8 +137,10 @@ groups:
     # It is pending in every drain, so a gate on alerts must leave it out. The second term keeps the hour running while
     # the controllers restart.
     expr: >-
-      max by (node) (evictionrequest_controller_unfinished_requests{job="drydock-controller"})
-      or (max by (node) (last_over_time(evictionrequest_controller_unfinished_requests{job="drydock-controller"}[5m]))
+      max by (node) (evictionrequest_controller_unfinished_requests{job="drydock-controller"}
+      or eviction_bridge_remaining_pods{job="drydock-controller"})
+      or (max by (node) (last_over_time(evictionrequest_controller_unfinished_requests{job="drydock-controller"}[5m])
+      or last_over_time(eviction_bridge_remaining_pods{job="drydock-controller"}[5m]))
       unless on () leader_election_master_status{job="drydock-controller"} == 1)
     for: 1h
     labels: {severity: warning}

@@ -188,21 +188,9 @@ fn eviction_rejection(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Opti
 /// Attributes a rejected eviction to the pod's PDBs; `None` if no PDB selects the pod.
 pub(super) fn by_budgets(facts: &Facts<'_>, since: Option<Timestamp>) -> Option<Blocked> {
     let budgets = budgets::of_pod(facts.pod?, facts.budgets);
-    let names: Vec<&str> = budgets.iter().map(|budget| budgets::name(budget)).collect();
-    Some(match budgets.as_slice() {
-        [] => return None,
-        [one] => {
-            let reason = budgets::rejection(EvictionHealth::Ready, &budgets)
-                .unwrap_or(Reason::Budget)
-                .as_str();
-            found(reason, since, &budgets::describe(one))
-        }
-        _ => {
-            let message = format!(
-                "More than one PDB selects the pod, so Kubernetes rejects its eviction: {}.",
-                names.join(", ")
-            );
-            found(Reason::MultipleBudgets.as_str(), since, &message)
-        }
-    })
+    if budgets.is_empty() {
+        return None;
+    }
+    let reason = budgets::rejection(EvictionHealth::Ready, &budgets).unwrap_or(Reason::Budget);
+    Some(found(reason.as_str(), since, &budgets::describe_all(&budgets)))
 }

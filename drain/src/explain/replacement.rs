@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Event, Pod};
 
 use super::steps::{Advice, text_only, with_command};
 use super::{Blocked, Explanation, Facts, PodEvictionState};
+use crate::node_drain::deadlines;
 use crate::phrases;
 use crate::surge::{Detachment, SURGE_ANNOTATION, controller_of};
 use crate::{pod_fields, shell};
@@ -118,12 +119,17 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Adv
             && controller_of(&other.metadata).is_some_and(|owner| owner.uid == detachment.replica_set_uid)
     };
     let is_last = awaited_pod(pod, blocked, neighbours).is_some() && !neighbours.iter().any(stands_in);
+    let stop = if facts.request.is_some_and(deadlines::has_retrying_caller) {
+        " So does stopping the other program that evicts the pod, before that timeout."
+    } else {
+        ""
+    };
     is_last.then(|| {
         text_only(format!(
             "This is the last ready replica. If the replacement needs a lock that this pod holds, opt the workload \
              out with the annotation {SURGE_ANNOTATION}=false; the workload is then down during each eviction. If \
              the replacement is broken, as by a bad image, a PDB with minAvailable: 1 keeps this pod running after \
-             the surge times out."
+             the surge times out.{stop}"
         ))
     })
 }

@@ -7,14 +7,18 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
-use super::drainers::AWS_NOTICE;
+use super::drainers::{AWS_NOTICE, RetryBehavior};
 use super::signs::cordon_time;
+use super::{DrainEvidence, NodeDrain};
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
 use crate::times::is_far_future;
 
 /// A cordon counts as the start of a new drain only if its timestamp is more than this after a user's first attempt. The margin
 /// is needed because the timestamp can be later than the actual cordon.
 const CORDON_DELAY: SignedDuration = SignedDuration::from_secs(30);
+/// If the first eviction follows the cordon within this time, the evicting user is assumed to be the program that cordoned the
+/// node.
+const SAME_PROGRAM_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 /// A user without a recorded eviction attempt for this long counts as having paused or stopped the drain.
 pub const PAUSE: SignedDuration = SignedDuration::from_secs(30);
 
@@ -66,6 +70,25 @@ impl Attempts {
     #[must_use]
     pub fn has_paused(&self, now: Timestamp) -> bool {
         self.last.is_some_and(|last| now.duration_since(last) >= PAUSE)
+    }
+
+    /// Whether the user has abandoned its drain although pods are left. Its attempts must have paused. In addition, its time
+    /// limit must be over, or it must be a drainer that is known to retry every few seconds.
+    ///
+    /// A pause alone is not enough: some drainers pause for minutes, and would never reach their deadline if each attempt began a
+    /// new drain.
+    #[must_use]
+    pub fn has_given_up(&self, node: &Node, evidence: &DrainEvidence, now: Timestamp) -> bool {
+        let evidence = DrainEvidence {
+            first_attempt: Some(self.since),
+            ..*evidence
+        };
+        self.has_paused(now)
+            && NodeDrain::of(node, &evidence, now).is_some_and(|drain| {
+                let never_pauses = drain.drainer.retries == RetryBehavior::Promptly
+                    && self.since.duration_since(drain.since) < SAME_PROGRAM_WINDOW;
+                never_pauses || drain.limit.is_some_and(|limit| limit.end() <= now)
+            })
     }
 
     /// The value of [`Self::resumed`] after an attempt at this time.

@@ -3,9 +3,11 @@
 //!
 //! [`NodeDrain::of`] derives the drain from the Node, and from [`DrainEvidence`] that the caller looks up. The table in
 //! [`drainers`] describes the known drainers. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
+//! [`OtherDrain::of`] says whether another program is still at work.
 //!
 //! A *notice* is a cloud provider's warning before it reclaims a spot instance. The *bridge* is our eviction webhook.
 
+mod activity;
 mod attempts;
 pub mod deadlines;
 pub mod drainers;
@@ -21,6 +23,7 @@ use drydock_machinery::duration::GoDuration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
+pub use self::activity::{DrainActivity, OtherDrain, RemainingPods};
 pub use self::attempts::{Attempts, PAUSE};
 pub use self::drainers::Drainer;
 use self::drainers::{

@@ -8,6 +8,8 @@ use super::*;
 use crate::node_record::NodeRecord;
 use crate::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 
+mod activity;
+
 const KARPENTER: &str = "karpenter.sh/disrupted";
 const REBOOTING: &str = "karpenter.sh/rebooting";
 const HANDLER: &str = "node-termination-handler";

@@ -236,6 +236,22 @@ tests:
         summary: Pods on node n1 have been waiting for their eviction for over an hour
         description: '`kubectl drydock explain node/n1` names the pods, what they wait for, and the remedy.'
   - {eval_time: 71m, alertname: DrydockDrainStuck, exp_alerts: []}
+- name: a drain of pods without requests is stuck after an hour, although both controllers restart
+  interval: 1m
+  input_series:
+  - {series: 'evictionrequest_controller_unfinished_requests{job="drydock-controller", instance="b", node="n1"}', values: '1x10 stale'}
+  - {series: 'eviction_bridge_remaining_pods{job="drydock-controller", instance="b", node="n1"}', values: '_x5 1x24 stale'}
+  - {series: 'eviction_bridge_remaining_pods{job="drydock-controller", instance="d", node="n1"}', values: '_x33 1x36 stale'}
+  - {series: 'leader_election_master_status{job="drydock-controller", instance="b"}', values: '1x29 stale'}
+  - {series: 'leader_election_master_status{job="drydock-controller", instance="d"}', values: '_x32 0 1x60'}
+  promql_expr_test:
+  - expr: count by (node) (ALERTS{alertname="DrydockDrainStuck", alertstate="firing"})
+    eval_time: 61m
+    exp_samples:
+    - {labels: '{node="n1"}', value: 1}
+  alert_rule_test:
+  - {eval_time: 59m, alertname: DrydockDrainStuck, exp_alerts: []}
+  - {eval_time: 71m, alertname: DrydockDrainStuck, exp_alerts: []}
 - name: drains of 58 minutes that overlap or follow each other are not stuck
   interval: 1m
   input_series:

@@ -17,7 +17,7 @@
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
 //! | write | the pod's request ([`requests`]), the node's [`record`] of eviction attempts, the [`log`] |
 //! | while drydock-apiserver is down | remove the annotations ([`do_not_disrupt`]) that keep Karpenter from evicting |
-//! | in the leader | [`upkeep`] of requests while their drain lasts, counts of their [`outcomes`], the [`self_test`] |
+//! | in the leader | [`upkeep`] of requests while their drain lasts, counts of their [`outcomes`], the [`self_test`], reports of [`stuck_drains`] |
 //!
 //! The bridge is a validating webhook, served by every controller replica. To *fail open*, it responds with an HTTP error, so
 //! that the webhook's `failurePolicy` applies: as shipped, evictions then proceed as they would without the bridge.
@@ -51,6 +51,7 @@ mod rollout_job;
 mod self_test;
 mod server;
 mod siblings;
+mod stuck_drains;
 mod upkeep;
 mod verdict;
 

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use drydock_connect::objects::Api;
-use drydock_drain::node_drain::drainers::RetryBehavior;
-use drydock_drain::node_drain::{Attempts, DrainEvidence, NodeDrain, is_being_drained};
+use drydock_drain::node_drain::{Attempts, DrainEvidence, is_being_drained};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
@@ -31,9 +30,6 @@ const MAX_USERS: usize = 16;
 const WORKERS: usize = 2;
 /// How often the leader checks whether a drain is over.
 const RECHECK: SignedDuration = SignedDuration::from_secs(10);
-/// If the first eviction follows the cordon within this time, the evicting user is assumed to be the program that cordoned the
-/// node.
-const SAME_PROGRAM_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 
 /// The attempts that this replica last wrote, by node and user. They are kept because the cache lags, and a write may fail.
 #[derive(Debug, Default)]
@@ -57,24 +53,6 @@ fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp
         && !stores.pods_on(&node.name_any()).iter().any(|pod| {
             let is_requested = || stores.request_of(pod).is_some_and(|one| is_bridged(&one));
             pod.is_terminating() || attempts.pod.as_deref() == Some(pod.uid()) || is_requested()
-        })
-}
-
-/// Whether the user has abandoned its drain although pods are left. Its attempts must have paused. In addition, its time limit
-/// must be over, or it must be a drainer that is known to retry every few seconds.
-///
-/// A pause alone is not enough: some drainers pause for minutes, and would never reach their deadline if each attempt began a new
-/// drain.
-fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now: Timestamp) -> bool {
-    let evidence = DrainEvidence {
-        first_attempt: Some(attempts.since),
-        ..*evidence
-    };
-    attempts.has_paused(now)
-        && NodeDrain::of(node, &evidence, now).is_some_and(|drain| {
-            let never_pauses = drain.drainer.retries == RetryBehavior::Promptly
-                && attempts.since.duration_since(drain.since) < SAME_PROGRAM_WINDOW;
-            never_pauses || drain.limit.is_some_and(|limit| limit.end() <= now)
         })
 }
 
@@ -117,7 +95,7 @@ impl Bridge {
         let mut known = lock(&self.attempt_records.0);
         let mut all = self.attempts(node, known.get(&name));
         let current = all.remove(user).filter(|attempts| {
-            !has_given_up(node, attempts, evidence, now)
+            !attempts.has_given_up(node, evidence, now)
                 && !is_finished(&self.context.stores, node, attempts, now)
         });
         if all.len() >= MAX_USERS {

@@ -17,7 +17,9 @@ use super::leaderless::LeaderlessTimer;
 use super::metrics::BridgeMetrics;
 use super::record::is_recorded;
 use super::server::PROBE_INTERVAL;
-use super::{Bridge, Mode, Options, READY_GRACE, REQUESTER, outcomes, record, self_test, upkeep};
+use super::{
+    Bridge, Mode, Options, READY_GRACE, REQUESTER, outcomes, record, self_test, stuck_drains, upkeep,
+};
 use crate::controllers::nodemaintenance::own_pods::exemptions;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
@@ -156,6 +158,7 @@ impl Register for Flags {
         );
         let bridge = self.eviction_bridge.then(|| self.serve(registry));
         super::checks::register(registry);
+        stuck_drains::register(registry, bridge.clone(), deadline);
         upkeep::register(registry, bridge);
     }
 }

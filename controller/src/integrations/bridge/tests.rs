@@ -26,6 +26,7 @@ mod outages;
 mod own_pods;
 mod relists;
 mod rollout_job;
+mod stuck_drains;
 mod upkeep;
 
 const OWN: &str = "system:serviceaccount:drydock-system:drydock-controller";

@@ -8,4 +8,5 @@ mod metrics;
 pub(crate) mod monitoring;
 mod pdb_outage;
 mod server_outage;
+mod stuck_drain;
 mod webhook_permission;

@@ -28,7 +28,7 @@ const NODE: &str = "monitored";
 const ACCOUNT: &str = "monitoring";
 
 /// The files of `deploy/monitoring`.
-fn deployed(name: &str) -> PathBuf {
+pub(super) fn deployed(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../deploy/monitoring")
         .join(name)
@@ -70,7 +70,7 @@ fn alerting_metrics() -> Result<BTreeSet<String>> {
 }
 
 /// A Prometheus that scrapes both programs.
-struct Prometheus {
+pub(super) struct Prometheus {
     address: SocketAddr,
     process: Process,
     _folder: Folder,
@@ -78,8 +78,16 @@ struct Prometheus {
 
 impl Prometheus {
     async fn start(cluster: &Cluster, controllers: &[SocketAddr]) -> Result<Self> {
+        Self::with_rules(cluster, controllers, &deployed("alerts*.yaml")).await
+    }
+
+    pub(super) async fn with_rules(
+        cluster: &Cluster,
+        controllers: &[SocketAddr],
+        rules: &Path,
+    ) -> Result<Self> {
         // Other tests have given the shared server many series.
-        Self::with_intervals(cluster, controllers, &[], ["10s", "1s"]).await
+        Self::with_intervals(cluster, controllers, &[], ["10s", "1s"], rules).await
     }
 
     /// The scrape intervals are those of the server and the controllers, and also their timeouts. `hosts` are kube-apiservers.
@@ -88,6 +96,7 @@ impl Prometheus {
         controllers: &[SocketAddr],
         hosts: &[SocketAddr],
         intervals: [&str; 2],
+        rules: &Path,
     ) -> Result<Self> {
         let shipped: Value = serde_saphyr::from_str(&std::fs::read_to_string(deployed("scrape.yaml"))?)?;
         let shipped = shipped["scrape_configs"].as_array().context("jobs")?;
@@ -116,7 +125,7 @@ impl Prometheus {
         of_hosts["metric_relabel_configs"] = json!([{ "source_labels": ["__name__"], "regex": "apiserver_admission_webhook_.*", "action": "keep" }]);
         let configuration = json!({
             "global": { "evaluation_interval": "1s" },
-            "rule_files": [deployed("alerts*.yaml")],
+            "rule_files": [rules],
             "scrape_configs": [
                 of_hosts,
                 job(
@@ -163,7 +172,7 @@ impl Prometheus {
     }
 
     /// Waits until an expression has a value.
-    async fn holds(&self, expression: &str) -> Result<()> {
+    pub(super) async fn holds(&self, expression: &str) -> Result<()> {
         eventually(expression, TIMEOUT, async || {
             Ok(query(self.address, expression).await?[0]
                 .is_object()
@@ -221,7 +230,7 @@ impl Prometheus {
     }
 
     /// Whether an expression had a value in the last five minutes.
-    async fn has_values(&self, expression: &str) -> Result<bool> {
+    pub(super) async fn has_values(&self, expression: &str) -> Result<bool> {
         Ok(query(self.address, &format!("({expression})[5m:1s]")).await?[0].is_object())
     }
 }
@@ -276,6 +285,19 @@ async fn drain(cluster: &Cluster, prometheus: &Prometheus) -> Result<()> {
     scope.becomes(&drain, "Drained").await.map(drop)
 }
 
+/// An autoscaler drains a node whose pod has no request.
+async fn autoscale(cluster: &Cluster, prometheus: &Prometheus) -> Result<()> {
+    let scope = cluster.scope("monitored-autoscaler").await?;
+    let node = path_of(&scope.add_node(node(&scope.name)).await?);
+    scope.run(pod("web")).await?;
+    let mut taints = scope.get(&node).await?["spec"]["taints"].take();
+    let taint = json!({"key": "karpenter.sh/disrupted", "effect": "NoSchedule"});
+    taints.as_array_mut().context("taints")?.push(taint);
+    scope.patch(&node, json!({"spec": {"taints": taints}})).await?;
+    prometheus.finds("eviction_bridge_remaining_pods").await?;
+    scope.remove().await
+}
+
 /// A program evicts a pod with an interceptor, and another one nominates it.
 async fn evict_and_nominate(cluster: &Cluster) -> Result<()> {
     let scope = bridged_scope(cluster, "monitored-bridge").await?;
@@ -293,6 +315,7 @@ async fn dashboards_and_alerts_show_what_both_programs_measure() -> Result<()> {
     let prometheus = Prometheus::start(&cluster, &[cluster.drydock.controller_address()]).await?;
     drain(&cluster, &prometheus).await?;
     evict_and_nominate(&cluster).await?;
+    autoscale(&cluster, &prometheus).await?;
     let mut empty = panels()?;
     eventually("every panel shows something", TIMEOUT, async || {
         let mut left = Vec::new();
@@ -468,7 +491,14 @@ async fn stays_silent(options: Options) -> Result<()> {
     bridged_scope(&cluster, "self-test").await?;
     cluster.restart_controller(&self_test::FLAGS).await?;
     let host = cluster.control_plane().apiserver_address();
-    let prometheus = Prometheus::with_intervals(&cluster, &controllers, &[host], ["4s"; 2]).await?;
+    let prometheus = Prometheus::with_intervals(
+        &cluster,
+        &controllers,
+        &[host],
+        ["4s"; 2],
+        &deployed("alerts*.yaml"),
+    )
+    .await?;
     prometheus.holds("leader_election_master_status == 1").await?;
     let port = format!("--secure-port={}", second.port());
     let standby = cluster.controller("standby", &[&port, self_test::FLAGS[0], self_test::FLAGS[1]])?;
