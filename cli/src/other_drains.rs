@@ -3,17 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::node_drain::{
-    self, Attempts, DeadlineSetting, DrainEvidence, NodeDrain, ShutdownNotice, TimeSpan,
-};
-use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
-use drydock_drain::times::until;
+use drydock_client::nodemaintenance::PodType;
+use drydock_drain::karpenter::DO_NOT_DISRUPT;
+use drydock_drain::node_drain::drainers::{CLUSTER_AUTOSCALER, DRYDOCK, KARPENTER};
+use drydock_drain::node_drain::{DrainActivity, OtherDrain, ShutdownNotice, TimeSpan};
+use drydock_drain::nodes::is_cordoned;
+use drydock_drain::pod_fields;
+use drydock_drain::pods::PodProfile;
+use drydock_drain::times::{ago, until};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt as _;
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::output::counted;
 use crate::progress::DrainBlocker;
+use crate::same_cluster::SameCluster;
 use crate::standing::Standing;
 use crate::terminal::printable;
 
@@ -21,12 +24,18 @@ use crate::terminal::printable;
 /// node that was not read is absent.
 pub(crate) type PodsLeft = BTreeMap<String, Vec<String>>;
 
-/// Whether another program is really draining the node, and has not merely cordoned it. That is assumed if Drydock's eviction
-/// webhook has annotated the node, or if the drainer is an autoscaler.
-pub(crate) fn is_under_way(node: &Node) -> bool {
-    node_drain::is_drained_by_other(node)
-        && (node.annotations().contains_key(BRIDGED_DRAIN_ANNOTATION)
-            || node_drain::drainer_of(node).is_some_and(node_drain::Drainer::is_autoscaler))
+/// Whether a drain would still have to remove the pod.
+pub(crate) fn has_to_leave(pod: &Pod) -> bool {
+    PodProfile::of(pod).is(&PodType::Default) && !pod_fields::is_terminal(pod)
+}
+
+/// The names of the nodes that other programs have cordoned or are draining. Those being drained come first, since callers read
+/// the pods of only a few.
+pub(crate) fn marked_nodes<'a>(nodes: impl IntoIterator<Item = &'a Node>, now: Timestamp) -> Vec<String> {
+    let drain = |node| OtherDrain::of(node, None, None, now);
+    let mut drains: Vec<_> = nodes.into_iter().filter_map(drain).collect();
+    drains.sort_by_key(|one| (!one.activity.is_draining(), one.latest.is_none()));
+    drains.iter().map(|one| one.node_name().to_owned()).collect()
 }
 
 /// The pods that `explain` calls blocked on the nodes that other programs drain.
@@ -41,85 +50,161 @@ pub(crate) struct OtherBlockers {
     pub(crate) has_failed: bool,
 }
 
-/// A sentence that counts the pods left on a node. `standings` has the cluster's pods that are blocked, or have an unfinished
-/// EvictionRequest.
-pub(crate) fn describe_pods(left: &[String], standings: &BTreeMap<String, Standing>) -> String {
-    if left.is_empty() {
+/// A printable line about the node. `standings` are those of its remaining pods, as far as the caller knows them.
+pub(crate) fn describe(
+    drain: &OtherDrain<'_>,
+    standings: impl IntoIterator<Item = Standing>,
+    now: Timestamp,
+) -> String {
+    let state = match drain.activity {
+        DrainActivity::Draining | DrainActivity::Stuck => "being drained",
+        _ if is_cordoned(drain.node) => "cordoned",
+        _ => "marked for a drain",
+    };
+    let sentences = [
+        Some(format!(
+            "Node {} is {state} by {}.",
+            drain.node_name(),
+            drain.drainer
+        )),
+        drain.pods.map(|pods| describe_pods(pods.count, standings)),
+        describe_attempts(drain, now),
+        describe_end(drain, now),
+    ];
+    printable(&sentences.into_iter().flatten().collect::<Vec<_>>().join(" "))
+}
+
+fn describe_pods(left: usize, standings: impl IntoIterator<Item = Standing>) -> String {
+    if left == 0 {
         return "No pods left.".to_owned();
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for standing in left.iter().filter_map(|pod| standings.get(pod)) {
+    for standing in standings {
         *counts.entry(standing.words()).or_default() += 1;
     }
     let counts = counts
         .into_iter()
         .map(|(words, count)| format!("{count} {words}"));
-    let parts = std::iter::once(format!("{} left", counted(left.len(), "pod"))).chain(counts);
+    let parts = std::iter::once(format!("{} left", counted(left, "pod"))).chain(counts);
     parts.collect::<Vec<_>>().join(", ") + "."
 }
 
-/// A printable line about the node, if a program other than Drydock has marked it for a drain. A mere cordon counts.
-pub(crate) fn describe(node: &Node, deadline: Option<DeadlineSetting>, now: Timestamp) -> Option<String> {
-    if !node_drain::is_drained_by_other(node) {
+fn describe_attempts(drain: &OtherDrain<'_>, now: Timestamp) -> Option<String> {
+    if drain.pods.is_some_and(|pods| pods.count == 0) {
         return None;
     }
-    let first_attempt = Attempts::all(node, now).values().map(|one| one.since).min();
-    let evidence = DrainEvidence {
-        deadline,
-        first_attempt,
-        ..DrainEvidence::default()
-    };
-    let drain = NodeDrain::of(node, &evidence, now)?;
+    match &drain.latest {
+        Some((user, attempts)) => {
+            let age = ago(Some(attempts.last?), now);
+            Some(format!(
+                "The last recorded eviction attempt was {age} ago, by {user}."
+            ))
+        }
+        None => (!drain.activity.is_draining()).then(|| "No eviction attempt is recorded.".to_owned()),
+    }
+}
+
+fn describe_end(drain: &OtherDrain<'_>, now: Timestamp) -> Option<String> {
     let ends = |what: &str, window: TimeSpan| match until(window.end(), now) {
-        Some(left) => format!(" {what} ends in {left}."),
-        None => format!(" {what} has ended."),
+        Some(left) => format!("{what} ends in {left}."),
+        None => format!("{what} has ended."),
     };
-    let end = match (drain.notice, drain.limit) {
+    match (drain.drain.notice, drain.drain.limit) {
         (Some(ShutdownNotice::Announced(window)), _) => {
-            ends("The termination notice for its machine", window)
+            Some(ends("The termination notice for its machine", window))
         }
         // Show the drainer's time limit only after its first eviction attempt, because the limit starts then.
-        (_, Some(limit)) if first_attempt.is_some() => ends("The drainer's time limit", limit),
-        _ => String::new(),
+        (_, Some(limit)) if drain.latest.is_some() => Some(ends("The drainer's time limit", limit)),
+        _ => None,
+    }
+}
+
+/// Printable lines that say how to stop the drain, or to return the node to service.
+pub(crate) fn remedy(drain: &OtherDrain<'_>, same_cluster: &SameCluster) -> String {
+    let (name, drainer) = (printable(drain.node_name()), drain.drain.drainer);
+    let command = |arguments: String| same_cluster.command(&format!("kubectl {arguments}"));
+    if *drainer == KARPENTER {
+        return format!(
+            "Karpenter's drain cannot be called off. To keep a pod until the NodePool's terminationGracePeriod ends, annotate \
+             the pod with {DO_NOT_DISRUPT}=true."
+        );
+    }
+    if *drainer == CLUSTER_AUTOSCALER {
+        let annotation = "cluster-autoscaler.kubernetes.io/scale-down-disabled=true";
+        return format!(
+            "That drain stops only with Cluster Autoscaler itself. To keep it from draining the node again:\n  {}",
+            command(format!("annotate node {name} --overwrite {annotation}"))
+        );
+    }
+    let stop = if drain.activity.is_draining() {
+        "To stop that drain, stop the program that runs it: for kubectl drain, press Ctrl-C. An uncordon alone does not stop it."
+    } else {
+        "Before you return the node to service, make sure that no program drains it and that nobody is working on it."
     };
-    let (name, drainer) = (node.name_any(), node_drain::drainer_name(node)?);
-    Some(printable(&format!(
-        "Node {name} is marked for a drain by {drainer}.{end}"
-    )))
+    if *drainer == DRYDOCK || !is_cordoned(drain.node) {
+        return stop.to_owned();
+    }
+    format!("{stop} Then:\n  {}", command(format!("uncordon {name}")))
 }
 
 #[cfg(test)]
 mod tests {
-    use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+    use drydock_drain::node_drain::{DeadlineSetting, RemainingPods};
     use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
-    use serde_json::{Value, from_value, json};
+    use serde_json::{from_value, json};
 
     use super::*;
 
     #[test]
-    fn the_drainer_and_a_known_end_are_named() {
-        let described = |annotations: Value, spec: Value| {
-            let labels = json!({"eks.amazonaws.com/nodegroup": "main"});
-            let node = json!({"metadata": {"name": "a", "labels": labels, "annotations": annotations}, "spec": spec});
-            let now = "2026-01-01T00:05:00Z".parse().unwrap();
-            describe(&from_value(node).unwrap(), Some(DeadlineSetting::Auto), now)
-        };
+    fn the_drainer_the_pods_the_last_attempt_and_a_known_end_are_named() {
         let cordon = || json!({"unschedulable": true});
-        let attempts = json!({"eks": {"since": "2026-01-01T00:00:00Z", "until": "2026-01-01T00:15:00Z"}});
-        let taint = json!({"taints": [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]});
-        assert_eq!(described(json!({}), json!({})), None);
-        assert_eq!(described(json!({STATUS_ANNOTATION: "{}"}), cordon()), None);
-        for (annotations, spec, expected) in [
-            (json!({}), taint, "karpenter."),
-            (json!({}), cordon(), "eks."),
+        let taint = |key: &str| json!({"taints": [{"key": key, "value": "0", "effect": "NoSchedule"}]});
+        let attempts = |since: &str| json!({"eks": {"since": since, "last": "2026-01-01T00:02:00Z", "until": "2026-01-01T00:17:00Z"}});
+        for (spec, attempts, expected, advice) in [
             (
-                json!({BRIDGED_DRAIN_ANNOTATION: attempts.to_string()}),
+                taint("karpenter.sh/disrupted"),
+                json!({}),
+                "being drained by karpenter. 2 pods left.",
+                "do-not-disrupt",
+            ),
+            (
+                taint("ToBeDeletedByClusterAutoscaler"),
+                json!({}),
+                "marked for a drain by cluster-autoscaler. 2 pods left. No eviction attempt is recorded.",
+                "scale-down-disabled",
+            ),
+            (
                 cordon(),
-                "eks. The drainer's time limit ends in 10m.",
+                json!({}),
+                "cordoned by eks. 2 pods left. No eviction attempt is recorded.",
+                "uncordon a",
+            ),
+            (
+                cordon(),
+                attempts("2026-01-01T00:00:00Z"),
+                "being drained by eks. 2 pods left. The last recorded eviction attempt was 3m ago, by eks. The drainer's time \
+                 limit ends in 10m.",
+                "stop the program",
+            ),
+            (
+                cordon(),
+                attempts("2025-12-31T23:47:00Z"),
+                "cordoned by eks. 2 pods left. The last recorded eviction attempt was 3m ago, by eks. The drainer's time limit \
+                 has ended.",
+                "uncordon a",
             ),
         ] {
-            let expected = format!("Node a is marked for a drain by {expected}");
-            assert_eq!(described(annotations, spec), Some(expected));
+            let labels = json!({"eks.amazonaws.com/nodegroup": "main"});
+            let annotations = json!({BRIDGED_DRAIN_ANNOTATION: attempts.to_string()});
+            let node = json!({"metadata": {"name": "a", "labels": labels, "annotations": annotations}, "spec": spec});
+            let (node, now) = (from_value(node).unwrap(), "2026-01-01T00:05:00Z".parse().unwrap());
+            let pods = RemainingPods::of(&[(), ()], |()| false, |()| false);
+            let drain = OtherDrain::of(&node, Some(pods), Some(DeadlineSetting::Auto), now).unwrap();
+            assert_eq!(describe(&drain, [], now), format!("Node a is {expected}"));
+            assert!(
+                remedy(&drain, &SameCluster::default()).contains(advice),
+                "{expected}"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds Drydock in the cluster, and reads the state of its controller and of the bridge (our eviction webhook). It uses only
 //! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
-use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
+use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting};
 use drydock_drain::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_drain::preflight::ClusterFacts;
 use drydock_drain::self_test::BridgeFailure;
@@ -10,22 +10,20 @@ use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
 use drydock_machinery::selector::Selector;
-use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use crate::api::Session;
-use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
+use crate::components::{self, DEFAULT_NAMESPACE, WEBHOOK};
 pub(crate) use crate::controller::lease_namespace;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::selectors::{NAMESPACE_LABEL, is_by_name};
-use crate::{components, other_drains};
 
 /// The namespace and name of drydock-apiserver's Service, from the `APIService`.
 pub(crate) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
@@ -176,18 +174,6 @@ pub(crate) async fn bridge(session: &Session) -> BridgeStatus {
         Err(_) => return BridgeStatus::Unknown,
     };
     Selector::try_from(&namespaces).map_or(BridgeStatus::Unknown, BridgeStatus::On)
-}
-
-/// A printable line for each of the nodes that another program drains.
-pub(crate) async fn other_drains(session: &Session, nodes: &[Node], now: Timestamp) -> Vec<String> {
-    if !nodes.iter().any(node_drain::is_drained_by_other) {
-        return Vec::new();
-    }
-    let deadline = bridge_deadline(session).await;
-    let described = nodes
-        .iter()
-        .map(|node| other_drains::describe(node, deadline, now));
-    described.flatten().collect()
 }
 
 /// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node. The leading controller

@@ -2,6 +2,7 @@
 
 pub(crate) mod installation;
 pub(crate) mod maintenance;
+pub(crate) mod other_drains;
 pub(crate) mod read;
 pub(crate) mod tolerant_reader;
 pub(crate) mod working_jobs;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, PodType};
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
 use drydock_drain::hooks::ExpressionBudget;
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::pods::PodProfile;
@@ -21,7 +21,7 @@ use crate::args::NodesFlags;
 use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state::is_active_on;
-use crate::other_drains::PodsLeft;
+use crate::other_drains::{PodsLeft, has_to_leave};
 use crate::restored;
 use crate::terminal::note;
 
@@ -103,10 +103,7 @@ pub(crate) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<P
 /// The pods that other programs' drains have yet to remove from the first [`FEW_NODES`] of these nodes. Callers poll this, so it
 /// never lists all pods.
 pub(crate) async fn pods_left_by_other_drains(session: &Session, nodes: Vec<String>) -> PodsLeft {
-    let counts = |pod: Pod| {
-        let has_to_leave = PodProfile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
-        has_to_leave.then(|| pod_fields::full_name(&pod))
-    };
+    let counts = |pod: Pod| has_to_leave(&pod).then(|| pod_fields::full_name(&pod));
     let read = each(nodes.into_iter().take(FEW_NODES), async |node| {
         let pods = pods_on_as(session, std::slice::from_ref(&node), counts).await;
         Some((node, pods.ok()?))

@@ -3,6 +3,7 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_drain::hints::BEFORE_RELEASE;
+use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
@@ -12,7 +13,7 @@ use super::end;
 use crate::api::{DryRun, Session};
 use crate::args::{COMPATIBLE_TTL_SECONDS, CordonFlags, Format, NodesFlags};
 use crate::cluster::maintenance::{self, is_active, name_for};
-use crate::cluster::{read, working_jobs};
+use crate::cluster::{other_drains, read, working_jobs};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{list, print_as, print_step};
@@ -149,9 +150,10 @@ pub(super) fn ensure_replaceable(found: &NodeMaintenance, wanted: &NodeMaintenan
 }
 
 /// Completes the maintenances of the nodes, and also removes a cordon that is not Drydock's.
-pub(super) async fn uncordon(session: &Session, flags: &CordonFlags) -> Result<(), Error> {
+pub(super) async fn uncordon(session: &Session, flags: &CordonFlags, clock: &dyn Clock) -> Result<(), Error> {
     let nodes = targets(session, &flags.nodes).await?;
     let found = end::confined_to(session, &nodes).await?;
+    other_drains::warn(session, &nodes, clock).await;
     for one in found.iter().filter(|one| is_active(one)) {
         maintenance::change(session, one, json!({"stage": Stage::Complete})).await?;
         maintenance::note_forbidden_cancellations(session, one).await;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::missing_nodes::MissingNodes;
+use drydock_drain::node_drain::{OtherDrain, drainer_name, is_drained_by_other};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -15,7 +16,7 @@ use super::follow::{DrainGoal, follow};
 use crate::api::Session;
 use crate::args::{EndFlags, node_name};
 use crate::cluster::maintenance::{self, is_active};
-use crate::cluster::{read, working_jobs};
+use crate::cluster::{other_drains, read, working_jobs};
 use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state;
@@ -30,10 +31,23 @@ pub(super) async fn run(
     goal: DrainGoal,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
-    let (found, missing) = match &flags.selector {
-        Some(selector) => (selected(session, selector).await?, None),
-        None => named(session, &flags.names).await,
+    let mut nodes = Vec::new();
+    let (mut found, mut failure) = match &flags.selector {
+        Some(selector) => match selected(session, selector, &mut nodes).await {
+            Ok(found) => (found, None),
+            Err(error) => (Vec::new(), Some(error)),
+        },
+        None => named(session, &flags.names, &mut nodes).await,
     };
+    if let Some(drains) = Box::pin(unaffected_drains(session, &found, nodes, clock)).await {
+        // Leave the maintenances that have ended: they are only the records of earlier drains.
+        found.retain(is_active);
+        let text = format!("this command ends only Drydock's maintenances. {drains}");
+        match failure {
+            Some(_) => note(&drains),
+            None => failure = Some(Error::Refused(text)),
+        }
+    }
     let (mut objects, mut lines) = (Vec::new(), Vec::new());
     for one in &found {
         let (object, done) = if goal == DrainGoal::Gone {
@@ -57,7 +71,7 @@ pub(super) async fn run(
     };
     working_jobs::warn_for(session, &found).await;
     // A closed pipe, as with `head`, must not hide that a maintenance was not found.
-    missing.map_or(printed, Err)?;
+    failure.map_or(printed, Err)?;
     for one in &found {
         maintenance::note_forbidden_cancellations(session, one).await;
         if flags.wait.wait {
@@ -82,10 +96,41 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// The report on other programs' drains that the user may expect this command to end. `named` are the nodes that the arguments
+/// name.
+async fn unaffected_drains(
+    session: &Session,
+    found: &[NodeMaintenance],
+    named: Vec<Node>,
+    clock: &dyn Clock,
+) -> Option<String> {
+    if named.is_empty() {
+        // Ignore a failed read: ending a maintenance must work without permission to read nodes.
+        let selected = try_flat(found, |one| read::selected_nodes(session, one)).await;
+        return other_drains::report_under_way(session, &selected.ok()?, clock).await;
+    }
+    // A mere cordon counts if it is newer than all that this command would end. It may be a drain whose evictions bypass the
+    // bridge, and in any case the node would not return to service.
+    let is_meant = |drain: &OtherDrain<'_>| {
+        let is_older = |one: &NodeMaintenance| {
+            !is_active(one)
+                && one
+                    .creation_timestamp()
+                    .is_some_and(|at| at.0 < drain.drain.since)
+        };
+        drain.activity.is_draining() || found.iter().all(is_older)
+    };
+    other_drains::report(session, &named, is_meant, clock).await
+}
+
 /// The maintenances that the arguments name, directly or by their nodes. At the first error, returns that error and the
-/// maintenances that earlier arguments name directly.
-async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Option<Error>) {
-    let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::<Node>::new());
+/// maintenances that earlier arguments name directly. Adds the named nodes to `nodes`.
+async fn named(
+    session: &Session,
+    words: &[String],
+    nodes: &mut Vec<Node>,
+) -> (Vec<NodeMaintenance>, Option<Error>) {
+    let mut found = Vec::<NodeMaintenance>::new();
     let all = async {
         for one in each(words, |word| Box::pin(look_up(session, word))).await {
             let (maintenance, node) = one?;
@@ -93,7 +138,7 @@ async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Op
             nodes.extend(node);
         }
         if !nodes.is_empty() {
-            found.extend(of_nodes(session, &nodes).await?);
+            found.extend(of_nodes(session, nodes).await?);
         }
         Ok(())
     };
@@ -138,19 +183,20 @@ pub(super) async fn explain_deleted_node(session: &Session, node: &str, error: E
 }
 
 /// The active maintenances that have exactly this selector, even if the selector matches no node. If there is no such
-/// maintenance, returns the maintenances of the matching nodes.
-async fn selected(session: &Session, text: &str) -> Result<Vec<NodeMaintenance>, Error> {
+/// maintenance, returns the maintenances of the matching nodes, and stores those nodes in `nodes`.
+async fn selected(
+    session: &Session,
+    text: &str,
+    nodes: &mut Vec<Node>,
+) -> Result<Vec<NodeMaintenance>, Error> {
     let selector = Some(selectors::nodes_by_labels(text)?);
     let mut same = session.all::<NodeMaintenance>(None).await?;
     same.retain(|one| is_active(one) && one.spec.node_selector == selector);
     if !same.is_empty() {
         return Ok(same);
     }
-    of_nodes(
-        session,
-        &read::list_nodes(session, &ListParams::default().labels(text)).await?,
-    )
-    .await
+    *nodes = read::list_nodes(session, &ListParams::default().labels(text)).await?;
+    of_nodes(session, nodes).await
 }
 
 /// The active maintenances of the nodes. If none is active, returns the maintenances that have ended, so that a repeated
@@ -212,6 +258,8 @@ async fn still_cordoned(
             format!("still under maintenance: {}", remaining.join(", "))
         } else if before.contains(&node.name_any()) && node_state::is_cordoned(&node) {
             "cordoned before the maintenance; use kubectl uncordon".to_owned()
+        } else if let Some(drainer) = drainer_name(&node).filter(|_| is_drained_by_other(&node)) {
+            format!("cordoned or tainted by {drainer}")
         } else {
             continue;
         };
@@ -248,7 +296,12 @@ mod tests {
             }
         });
         let began = tokio::time::Instant::now();
-        let (found, error) = named(&session, &["b", "a", "nm/typo", "c"].map(str::to_owned)).await;
+        let (found, error) = named(
+            &session,
+            &["b", "a", "nm/typo", "c"].map(str::to_owned),
+            &mut Vec::new(),
+        )
+        .await;
         assert_eq!(
             found.iter().map(NodeMaintenance::name_any).collect::<Vec<_>>(),
             ["b", "a"]

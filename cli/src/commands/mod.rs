@@ -84,7 +84,7 @@ pub(crate) async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<
         Command::Drain(flags) => drain::run(session, flags, clock).await,
         Command::Rollout(command) => Box::pin(rollout::run(session, command, clock)).await,
         Command::Cordon { flags, reason } => cordon::cordon(session, flags, reason).await,
-        Command::Uncordon(flags) => cordon::uncordon(session, flags).await,
+        Command::Uncordon(flags) => cordon::uncordon(session, flags, clock).await,
         Command::Status(flags) => status::run(session, flags, clock).await,
         Command::Explain(flags) => Box::pin(rollout::explain_any(session, flags, clock)).await,
         Command::Report(flags) => {
@@ -98,7 +98,7 @@ pub(crate) async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<
         }
         Command::Complete(flags) => end::run(session, flags, DrainGoal::Completed, clock).await,
         Command::Cancel(flags) => end::run(session, flags, DrainGoal::Gone, clock).await,
-        Command::Release(flags) => release::run(session, flags).await,
+        Command::Release(flags) => release::run(session, flags, clock).await,
         Command::Evict(flags) => evict::run(session, flags, clock).await,
         Command::Interceptors(flags) => interceptors::run(session, flags, clock).await,
         Command::Preflight(flags) => preflight::run(session, flags, clock).await,

@@ -4,6 +4,8 @@
 //! annotation in which the controller lists the node's maintenances. A detached pod is one that the controller has taken out of
 //! its ReplicaSet, so that the replacement starts before the eviction (a surge).
 
+use std::slice::from_ref;
+
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
 use drydock_drain::node_conditions;
@@ -11,6 +13,7 @@ use drydock_drain::node_release::{self, Mark, released_from};
 use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_drain::surge::{self, DETACHED_KEY, Detachment};
 use drydock_drain::{node_record, pod_fields, scale_down, scheduling_gate};
+use drydock_machinery::clock::Clock;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
@@ -18,7 +21,7 @@ use serde_json::Value;
 
 use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
-use crate::cluster::{read, working_jobs};
+use crate::cluster::{other_drains, read, working_jobs};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::print_step;
@@ -27,18 +30,20 @@ use crate::terminal::{note, printable, quoted};
 /// How many times a write is tried if it conflicts with other writers.
 const MAX_ATTEMPTS: u32 = 10;
 
-pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), Error> {
+pub(super) async fn run(session: &Session, flags: &ReleaseFlags, clock: &dyn Clock) -> Result<(), Error> {
     for name in &flags.nodes {
         let name = node_name(name);
-        let released = retry_on_conflict(async || release(session, name, flags.force).await).await;
+        let released =
+            retry_on_conflict(async || Box::pin(release(session, name, flags.force, clock)).await).await;
         if released.is_ok() {
             working_jobs::warn_on(session, name).await;
         }
         // With `--force`, look for detached pods even if the node has no record: a drain by another program leaves no record, but
         // its surges detach pods too.
         let may_have_pods = flags.force && matches!(released, Ok(()) | Err(Error::NotFound(_)));
-        if !(may_have_pods && reattach_pods(session, name).await?) {
-            released?;
+        match (may_have_pods && reattach_pods(session, name).await?, released) {
+            (true, Err(error)) => note(&format!("Warning: {error}")),
+            (_, released) => released?,
         }
     }
     Ok(())
@@ -137,23 +142,27 @@ fn patch_command(pod: &Pod, mut patch: Value) -> String {
     )
 }
 
-async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), Error> {
+async fn release(session: &Session, name: &str, is_forced: bool, clock: &dyn Clock) -> Result<(), Error> {
     let node = read::node(session, name).await?;
     let uncordon = session.for_same_cluster(&format!("kubectl uncordon {name}"));
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
         if is_forced && let Some(patch) = rollout_metadata_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
+            other_drains::warn(session, from_ref(&node), clock).await;
             return print_step(&format!(
                 "node/{name} untainted; an unfinished rollout will still drain it\n"
             ));
         }
+        let drain = other_drains::report_under_way(session, from_ref(&node), clock).await;
         if is_forced && released_from(&node).next().is_some() {
             remove_gates(session, name).await;
-            return print_step(&format!("node/{name} is released already\n"));
+            if drain.is_none() {
+                return print_step(&format!("node/{name} is released already\n"));
+            }
         }
+        let advice = drain.unwrap_or_else(|| format!("If it was cordoned by hand: {uncordon}"));
         return Err(Error::NotFound(format!(
-            "no maintenance is recorded on node {name}, so there is nothing to release. If it was cordoned by hand: \
-             {uncordon}"
+            "no maintenance is recorded on node {name}, so there is nothing to release. {advice}"
         )));
     };
     let mut patch = with_removal(&node, release.patch, scale_down::removal)?;
@@ -163,6 +172,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         ensure_vanished(session, &node, &release.maintenances).await?;
     }
     session.patch::<Node>(name, &patch).await?;
+    other_drains::warn(session, from_ref(&node), clock).await;
     if let Some(removal) = node_conditions::removal(&node)
         && let Err(error) = session.patch_status::<Node>(name, &removal).await
     {
@@ -347,7 +357,8 @@ mod tests {
             _ => (200, json!({"items": [{"metadata": {"name": "m"}, "spec": spec}]})),
         })
         .in_context("prod");
-        let error = release(&session, "a", false).await.unwrap_err().to_string();
+        let error = release(&session, "a", false, &drydock_machinery::clock::SystemClock).await;
+        let error = error.unwrap_err().to_string();
         assert!(error.ends_with("kubectl --context=prod uncordon a"), "{error}");
         let node = read::node(&session, "a").await.unwrap();
         let error = ensure_vanished(&session, &node, &[])

@@ -59,14 +59,19 @@ export function Maintenances({ state, onSearch }: { state: State; onSearch: (tex
 
 export function OtherDrains({ state: { otherDrains } }: { state: State }) {
   if (otherDrains.total === 0) return null;
-  const row = ({ node, drainer, since, isDraining, podsLeft }: OtherDrain) => (
+  const row = ({ node, drainer, since, isDraining, isCordoned, lastAttempt, podsLeft }: OtherDrain) => (
     <li key={node}>
       <a href={`#node/${node}`}>{node}</a>
       <p class="line muted">
-        {isDraining ? "Being drained" : "Marked for a drain"} by {drainer}
+        {isDraining ? "Being drained" : isCordoned ? "Cordoned" : "Marked for a drain"} by {drainer}
         {podsLeft > 0 && ` · ${count(podsLeft, "pod")} left`}
         <Time at={since} />
       </p>
+      {!isDraining && podsLeft > 0 && lastAttempt && (
+        <p class="muted">
+          Last eviction attempt <Time at={lastAttempt} /> ago
+        </p>
+      )}
     </li>
   );
   return (
@@ -77,11 +82,12 @@ export function OtherDrains({ state: { otherDrains } }: { state: State }) {
 }
 
 export function Blockers({
-  state: { blockers, mayMissBlockers, evictions, rollouts, sources },
+  state: { blockers, mayMissBlockers, evictions, otherDrains, rollouts, sources },
 }: {
   state: State;
 }) {
   const waiting = rollouts.filter((one) => one.blocked || one.state === "Stopped").length;
+  const idle = otherDrains.items.filter((one) => !one.isDraining && one.podsLeft > 0).length;
   const row = ({ maintenance, standing, node, pod, reason, message, since }: Blocker) => (
     <li key={`${maintenance} ${node} ${pod} ${reason}`}>
       <div class="line">
@@ -110,6 +116,7 @@ export function Blockers({
         <Empty sources={[sources.nodemaintenances, sources.evictionrequests, sources.nodes]}>
           No eviction is {mayMissBlockers && "known to be "}blocked.
           {evictions.total > 0 && ` In progress or waiting: ${count(evictions.total, "eviction")}.`}
+          {idle > 0 && ` Cordoned with pods left: ${count(idle, "node")}.`}
           {waiting > 0 && ` Blocked or paused: ${count(waiting, "rollout")}.`}
         </Empty>
       )}

@@ -36,6 +36,8 @@ export type OtherDrain = {
   drainer: string;
   since: string | null;
   isDraining: boolean;
+  isCordoned: boolean;
+  lastAttempt: string | null;
   podsLeft: number;
 };
 export type Oldest<T> = { items: T[]; total: number };

@@ -36,6 +36,10 @@ async function theClusterIsNamedAndTheLastSlashIsOptional(url: string) {
 }
 
 async function aDrainThroughTheBridgeWaitsAndIsBlocked() {
+  // Without --force, kubectl cordons the node and then refuses its pod, which has no controller.
+  await sh("! kubectl drain worker-c02");
+  await shows(row("Other drains", "worker-c02"), "Cordoned by kubectl · 1 pod left");
+  await shows(region("Blockers"), "Cordoned with pods left: 1 node.");
   const drains = ["c02", "c03"].map((node) => start("kubectl", "drain", `worker-${node}`, "--force"));
   await shows(row("Other drains", "worker-c02"), "Being drained by kubectl");
   await allSay("shop/kafka-2", "waiting");

@@ -34,8 +34,8 @@ use self::related_objects::related_objects;
 use self::selection::{SelectedObjects, nodes_under, one_node};
 use crate::api::Session;
 use crate::args::ExplainFlags;
-use crate::cluster::installation;
 use crate::cluster::read::{budgets_of, correct_restored_status, pods_on};
+use crate::cluster::{installation, other_drains};
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
@@ -69,9 +69,9 @@ pub(super) struct ExplainOutput {
     pub(super) others: Vec<Explanation>,
     /// Printable lines about nodes that are still under a maintenance that no longer exists.
     vanished: Vec<String>,
-    /// Printable lines about the nodes that other programs drain.
+    /// The nodes of the pods, as far as the user may read them.
     #[serde(skip)]
-    other_drains: Vec<String>,
+    nodes: Vec<Node>,
     /// A note on what is missing because the user may not read nodes.
     #[serde(skip)]
     caveat: Option<String>,
@@ -106,7 +106,7 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
     if flags.watch {
         return repeat(session, async || {
             let explained = Box::pin(explain_subject(session, &subject, limit, Vec::new(), clock)).await?;
-            Ok((render(&explained, clock), WatchState::Continue))
+            Ok((render(session, &explained, clock).await, WatchState::Continue))
         })
         .await;
     }
@@ -117,10 +117,10 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
         }
         return Ok(());
     }
-    print(&render(&explained, clock))
+    print(&render(session, &explained, clock).await)
 }
 
-fn render(explained: &ExplainOutput, clock: &dyn Clock) -> String {
+async fn render(session: &Session, explained: &ExplainOutput, clock: &dyn Clock) -> String {
     let colour = Terminal::detect().colour;
     let columns = Terminal::size().0;
     let mut parts: Vec<String> = explained
@@ -135,8 +135,8 @@ fn render(explained: &ExplainOutput, clock: &dyn Clock) -> String {
     } else if parts.is_empty() {
         parts.push(format!("{}\n", explained.nothing));
     }
-    if !explained.other_drains.is_empty() {
-        parts.insert(0, explained.other_drains.join("\n") + "\n");
+    if let Some(drains) = Box::pin(other_drains::report(session, &explained.nodes, |_| true, clock)).await {
+        parts.insert(0, drains + "\n");
     }
     let history = explained
         .history
@@ -437,8 +437,8 @@ pub(super) async fn explain_pods(
     Ok(ExplainOutput {
         explanations,
         hidden,
+        nodes,
         caveat,
-        other_drains: installation::other_drains(session, &nodes, now).await,
         ..ExplainOutput::default()
     })
 }
@@ -629,7 +629,11 @@ mod tests {
                 found.explanations[0].blocked.as_ref().unwrap().reason,
                 "EmptyDirPod"
             );
-            assert!(render(&found, &clock).contains("no permission to read nodes"));
+            assert!(
+                render(&session, &found, &clock)
+                    .await
+                    .contains("no permission to read nodes")
+            );
         }
         assert!(matches!(
             explained(ExplainTarget::Node("typo".to_owned())).await,

@@ -5,14 +5,14 @@
 
 pub(super) mod other_blockers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, Stage};
 use drydock_drain::history::StoreLoss;
 use drydock_drain::missing_nodes::MissingNodes;
-use drydock_drain::node_drain::is_drained_by_other;
+use drydock_drain::node_drain::{OtherDrain, RemainingPods};
 use drydock_drain::nodes::CORDONED_LABEL;
 use drydock_drain::plain_names;
 use drydock_drain::times::{ago, timestamp};
@@ -37,7 +37,7 @@ use crate::concurrent::each;
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::data_loss::{DataLossWarning, data_loss_warnings};
 use crate::error::Error;
-use crate::other_drains::{describe_pods, is_under_way};
+use crate::other_drains::{describe, marked_nodes};
 use crate::output::{as_list, print, print_as};
 use crate::progress::history::ProgressHistory;
 use crate::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, screen};
@@ -240,21 +240,22 @@ async fn cordoned_or_draining_nodes(session: &Session) -> Vec<Node> {
 }
 
 /// A paragraph about the nodes that other programs drain.
-async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock) -> String {
-    nodes.retain(is_drained_by_other);
-    nodes.sort_by_key(|node| !is_under_way(node));
-    let Some(first) = nodes.first() else {
+async fn other_drains(session: &Session, nodes: Vec<Node>, clock: &dyn Clock) -> String {
+    let now = session.cluster_time(clock);
+    let names = marked_nodes(&nodes, now);
+    let Some(first) = names.first() else {
         return String::new();
     };
-    let left = pods_left_by_other_drains(session, nodes.iter().map(Node::name_any).collect()).await;
+    let left = pods_left_by_other_drains(session, names.clone()).await;
     let occupied = left.iter().filter(|(_, pods)| !pods.is_empty());
     let occupied: Vec<String> = occupied.map(|(node, _)| node.clone()).collect();
-    let mut standings = BTreeMap::new();
+    let (mut standings, mut terminating) = (BTreeMap::new(), BTreeSet::new());
     if !occupied.is_empty() {
         standings = requested_pods(session).await;
         let blockers = other_blockers(session, &occupied, Vec::new(), clock.now()).await;
-        for pod in blockers.terminating {
-            let standing = standings.entry(pod).or_insert(Standing::Terminating);
+        terminating = blockers.terminating;
+        for pod in &terminating {
+            let standing = standings.entry(pod.clone()).or_insert(Standing::Terminating);
             // A terminating pod can be stuck.
             if *standing != Standing::Blocked {
                 *standing = Standing::Terminating;
@@ -262,14 +263,19 @@ async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock
         }
         standings.extend(blockers.pods.into_iter().map(|one| (one.pod, Standing::Blocked)));
     }
-    let mut lines = installation::other_drains(session, &nodes, session.cluster_time(clock)).await;
-    for (line, node) in lines.iter_mut().zip(&nodes) {
-        if let Some(pods) = left.get(&node.name_any()) {
-            *line = format!("{line} {}", describe_pods(pods, &standings));
-        }
-    }
+    let deadline = installation::bridge_deadline(session).await;
+    let by_name: BTreeMap<String, &Node> = nodes.iter().map(|node| (node.name_any(), node)).collect();
+    let is_blocked = |pod: &String| standings.get(pod) == Some(&Standing::Blocked);
+    let line = |name: &String| {
+        let pods = left.get(name);
+        let remaining = pods.map(|pods| RemainingPods::of(pods, |pod| terminating.contains(pod), is_blocked));
+        let drain = OtherDrain::of(by_name.get(name)?, remaining, deadline, now)?;
+        let known = pods.into_iter().flatten().filter_map(|pod| standings.get(pod));
+        Some(describe(&drain, known.copied(), now))
+    };
+    let lines: Vec<String> = names.iter().filter_map(line).collect();
     let which = if lines.len() == 1 { "it" } else { "the first" };
-    let explain = explain_command(session, &first.name_any());
+    let explain = explain_command(session, first);
     format!(
         "{}\nTo see which pods are left on {which}, and why: {explain}\n",
         lines.join("\n")
@@ -584,7 +590,7 @@ mod tests {
             ))
             .await;
             let (_, counts) = text.lines().next().unwrap().split_once('.').unwrap();
-            assert_eq!(counts.trim(), end);
+            assert_eq!(counts.replace("No eviction attempt is recorded.", "").trim(), end);
         }
     }
 }

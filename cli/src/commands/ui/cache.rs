@@ -8,7 +8,7 @@ use drydock_connect::objects::Reflector;
 use drydock_drain::explain::{Blocked, blocked_since};
 use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
-use drydock_drain::node_drain::{cordon_fields, preemption_condition};
+use drydock_drain::node_drain::{DeadlineSetting, cordon_fields, preemption_condition};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use drydock_drain::{phrases, plain_names};
 use jiff::Timestamp;
@@ -37,6 +37,8 @@ pub(crate) struct Cache {
     /// The drains that the controller has recorded. With these, the page also counts the pods that were removed before it was
     /// opened.
     pub(crate) drains: Vec<DrainRecord>,
+    /// The chart value `bridge.deadline`, read while another program has cordoned a node.
+    pub(crate) bridge_deadline: Option<DeadlineSetting>,
     pub(crate) left_by_others: PodsLeft,
     pub(crate) other_blockers: OtherBlockers,
 }

@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use drydock_connect::Target;
 use drydock_connect::objects::Api;
-use drydock_drain::node_drain::is_drained_by_other;
+use drydock_drain::node_drain::OtherDrain;
 use drydock_drain::plain_names;
 use drydock_machinery::clock::Clock;
 use http::{Response, StatusCode};
-use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt as _;
 use serde::Serialize;
 
 use self::cache::{Cache, Health};
@@ -38,7 +36,7 @@ use crate::args::CheckFlags;
 use crate::cluster::{installation, read};
 use crate::controller::DOCTOR;
 use crate::error::Error;
-use crate::other_drains::is_under_way;
+use crate::other_drains::marked_nodes;
 use crate::output::print;
 use crate::standing::Standing;
 use crate::terminal::{note, printable};
@@ -108,7 +106,7 @@ pub(super) async fn run(
             cluster: cluster_name(session),
             namespace,
             doctor: session.for_same_cluster(DOCTOR),
-            state: state(&cache.borrow(), same_cluster, clock.now()),
+            state: state(&cache.borrow(), same_cluster, session.cluster_time(clock)),
         }),
         Query::Check => match Box::pin(check::of_cluster(
             session,
@@ -143,7 +141,8 @@ pub(super) async fn run(
         }),
         watch(requests, same_cluster, cache, |cache| &mut cache.requests),
         Box::pin(check_health(session, cache, clock)),
-        Box::pin(count_pods(session, cache)),
+        Box::pin(count_pods(session, cache, clock)),
+        Box::pin(notice_stopped_drains(session, cache, clock)),
         Box::pin(find_other_blockers(session, cache, clock)),
         server.serve(respond),
     );
@@ -199,15 +198,9 @@ fn failure(error: Error) -> Response<String> {
 }
 
 /// Polls the pods left on nodes that other programs drain, since no watched object counts those pods.
-async fn count_pods(session: &Session, cache: &RefCell<Cache>) {
+async fn count_pods(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
     loop {
-        let nodes = cache
-            .borrow()
-            .nodes
-            .values()
-            .filter(|node| is_under_way(node))
-            .map(Node::name_any)
-            .collect();
+        let nodes = marked_nodes(cache.borrow().nodes.values(), session.cluster_time(clock));
         let left = read::pods_left_by_other_drains(session, nodes).await;
         if cache.borrow().left_by_others != left {
             let mut cache = cache.borrow_mut();
@@ -223,19 +216,14 @@ async fn find_other_blockers(session: &Session, cache: &RefCell<Cache>, clock: &
     loop {
         let (names, nodes) = {
             let cache = cache.borrow();
-            let mut drained: Vec<_> = cache
-                .nodes
-                .values()
-                .filter(|node| is_drained_by_other(node))
-                .collect();
-            drained.sort_by_key(|node| !is_under_way(node));
+            let names = marked_nodes(cache.nodes.values(), session.cluster_time(clock));
             let nodes = cache
                 .nodes
                 .values()
-                .take_while(|_| !drained.is_empty())
+                .take_while(|_| !names.is_empty())
                 .cloned()
                 .collect();
-            (drained.into_iter().map(Node::name_any).collect::<Vec<_>>(), nodes)
+            (names, nodes)
         };
         let mut found = other_blockers(session, &names, nodes, clock.now()).await;
         if found.has_failed {
@@ -254,6 +242,24 @@ async fn find_other_blockers(session: &Session, cache: &RefCell<Cache>, clock: &
             BLOCKERS_INTERVAL
         })
         .await;
+    }
+}
+
+/// Tells the browser when another program has stopped draining a node. That shows only as time passes, and changes no object.
+async fn notice_stopped_drains(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
+    let mut before = Vec::new();
+    loop {
+        tokio::time::sleep(BLOCKERS_INTERVAL).await;
+        if !before.is_empty()
+            && let Some(deadline) = installation::bridge_deadline(session).await
+        {
+            cache.borrow_mut().bridge_deadline = Some(deadline);
+        }
+        let (mut cache, now) = (cache.borrow_mut(), session.cluster_time(clock));
+        let activity = |node| Some(OtherDrain::of(node, None, cache.bridge_deadline, now)?.activity);
+        let all: Vec<_> = cache.nodes.values().filter_map(activity).collect();
+        cache.revision += u64::from(all != before);
+        before = all;
     }
 }
 

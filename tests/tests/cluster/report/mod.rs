@@ -156,7 +156,7 @@ async fn a_drainer_that_gives_up_on_held_pods_is_reported() -> Result<()> {
         .await?;
     let command = format!("report {a}");
     says(&plugin, &command, &["by kubectl, and not drained."]).await?;
-    let waiting = format!("Node {a} is marked for a drain by kubectl. 1 pod left, 1 waiting");
+    let waiting = format!("Node {a} is being drained by kubectl. 1 pod left, 1 waiting");
     says(&plugin, "status", &[&waiting]).await?;
     plugin.kubectl_ends(&format!("uncordon {a}"), 0).await?;
     let stopped = format!("The drain of {a} by kubectl stopped after");

@@ -135,11 +135,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
 
     let (blockers, evictions) = blockers_and_evictions(cache, &snapshots);
     let nodes: Vec<_> = cache.nodes.values().collect();
-    let others = OtherDrain::all(
-        &nodes,
-        &cache.left_by_others,
-        blockers.iter().map(|one| &one.blocker),
-    );
+    let others = OtherDrain::all(cache, blockers.iter().map(|one| &one.blocker), now);
     let memberships = rollouts::memberships(cache.rollouts.values(), &nodes);
     State {
         sources: Sources {

@@ -51,18 +51,23 @@ pub(super) fn zones<'a>(
     mut memberships: BTreeMap<&'a str, Vec<Membership<'a>>>,
 ) -> Vec<Zone<'a>> {
     let draining = || snapshots.iter().filter(|one| one.stage == Stage::Drain);
-    let others = || others.iter().filter(|one| one.is_draining);
-    let by_others: BTreeSet<&str> = others().map(|one| one.node).collect();
+    let by_others = others.iter().filter(|one| one.is_draining);
+    let by_others: BTreeSet<&str> = by_others.map(|one| one.node).collect();
     let blocked: BTreeSet<&str> = draining()
         .flat_map(|one| &one.blockers)
         .filter(|one| !is_routine(&one.reason))
         .map(|one| one.node.as_str())
-        .chain(others().filter(|one| one.is_blocked).map(|one| one.node))
+        .chain(others.iter().filter(|one| one.is_blocked).map(|one| one.node))
         .collect();
     let left: BTreeMap<&str, usize> = draining()
         .flat_map(|one| &one.nodes)
         .map(|one| (one.name.as_str(), one.left))
-        .chain(others().map(|one| (one.node, one.pods_left)))
+        .chain(
+            others
+                .iter()
+                .filter(|one| one.pods_left > 0)
+                .map(|one| (one.node, one.pods_left)),
+        )
         .collect();
     let mut zones: BTreeMap<&str, Vec<Tile<'_>>> = BTreeMap::new();
     for node in nodes {

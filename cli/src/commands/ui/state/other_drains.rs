@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::node_drain::{drainer_name, is_drained_by_other, signaled_at};
+use drydock_drain::node_drain::{self, DrainActivity, RemainingPods, signaled_at};
+use drydock_drain::nodes::is_cordoned;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::other_drains::{PodsLeft, is_under_way};
+use crate::commands::ui::cache::Cache;
 use crate::progress::DrainBlocker;
 
 /// A node that another program has cordoned, tainted or deleted for a drain, or that has a preemption notice from its cloud.
@@ -18,9 +19,9 @@ pub(super) struct OtherDrain<'a> {
     drainer: &'a str,
     /// When the node was cordoned, tainted or deleted, if that time is known.
     pub(super) since: Option<Timestamp>,
-    /// Whether the page shows the node as draining. A cordon alone is not enough: the drainer must be an autoscaler, or Drydock's
-    /// eviction webhook must have annotated the node. False if the node is known to have no pods left to remove.
     pub(super) is_draining: bool,
+    is_cordoned: bool,
+    last_attempt: Option<Timestamp>,
     /// How many pods must still leave the node; 0 if its pods were not read.
     pub(super) pods_left: usize,
     #[serde(skip)]
@@ -29,28 +30,27 @@ pub(super) struct OtherDrain<'a> {
 
 impl<'a> OtherDrain<'a> {
     pub(super) fn all<'b>(
-        nodes: &[&'a Node],
-        left: &PodsLeft,
+        cache: &'a Cache,
         blockers: impl Iterator<Item = &'b DrainBlocker>,
+        now: Timestamp,
     ) -> Vec<Self> {
-        let blocked = blockers.map(|one| &one.pod).collect();
-        nodes
-            .iter()
-            .filter_map(|node| Self::of(node, left, &blocked))
-            .collect()
-    }
-
-    fn of(node: &'a Node, left: &PodsLeft, blocked: &BTreeSet<&String>) -> Option<Self> {
-        let drainer = drainer_name(node).filter(|_| is_drained_by_other(node))?;
-        let name = node.metadata.name.as_deref()?;
-        let pods = left.get(name);
-        Some(Self {
-            node: name,
-            drainer,
-            since: signaled_at(node),
-            is_draining: is_under_way(node) && pods.is_none_or(|pods| !pods.is_empty()),
-            pods_left: pods.map_or(0, Vec::len),
-            is_blocked: pods.into_iter().flatten().any(|pod| blocked.contains(pod)),
-        })
+        let blocked: BTreeSet<&String> = blockers.map(|one| &one.pod).collect();
+        let is_terminating = |pod: &String| cache.other_blockers.terminating.contains(pod);
+        let of_node = |node: &'a Node| {
+            let pods = cache.left_by_others.get(node.metadata.name.as_ref()?);
+            let pods = pods.map(|pods| RemainingPods::of(pods, is_terminating, |pod| blocked.contains(pod)));
+            let drain = node_drain::OtherDrain::of(node, pods, cache.bridge_deadline, now)?;
+            Some(Self {
+                node: drain.node_name(),
+                drainer: drain.drainer,
+                since: signaled_at(node),
+                is_draining: drain.activity.is_draining(),
+                is_cordoned: is_cordoned(node),
+                last_attempt: drain.latest.and_then(|(_, attempts)| attempts.last),
+                pods_left: pods.map_or(0, |pods| pods.count),
+                is_blocked: drain.activity == DrainActivity::Stuck,
+            })
+        };
+        cache.nodes.values().filter_map(of_node).collect()
     }
 }

@@ -264,17 +264,26 @@ fn a_pod_that_leaves_last_in_the_drain_of_another_program_says_why() {
 
 #[test]
 fn a_node_whose_pods_another_program_evicts_is_draining() {
-    let attempts = json!({drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION: "{}"});
+    let attempted = |last: &str| {
+        let record = json!({"admin": {"since": last, "last": last, "until": "1970-01-01T00:10:00Z"}});
+        json!({drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION: record.to_string()})
+    };
+    let cordon = json!({"manager": "kubectl", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}});
+    let (attempts, stopped) = (
+        attempted("1969-12-31T23:59:31Z"),
+        attempted("1969-12-31T23:59:30Z"),
+    );
     for (annotations, left, expected, count) in [
         (&json!({}), json!({}), "Cordoned", 0),
+        (&json!({}), json!({"a": ["shop/web"]}), "Cordoned", 1),
         (&attempts, json!({}), "Draining", 0),
         (&attempts, json!({"a": ["shop/web"]}), "Draining", 1),
         (&attempts, json!({"a": ["shop/web", "shop/db"]}), "Blocked", 2),
         (&attempts, json!({"a": []}), "Cordoned", 0),
+        (&stopped, json!({"a": ["shop/web", "shop/db"]}), "Cordoned", 2),
     ] {
         let mut cache = Cache::default();
-        let node =
-            json!({"metadata": {"name": "a", "annotations": annotations}, "spec": {"unschedulable": true}});
+        let node = json!({"metadata": {"name": "a", "annotations": annotations, "managedFields": [cordon]}, "spec": {"unschedulable": true}});
         put(&mut cache.nodes, &node);
         put(&mut cache.requests, &request("db", &[condition("Blocked", 1)]));
         cache.left_by_others = typed(left).unwrap();
