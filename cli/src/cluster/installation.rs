@@ -37,6 +37,11 @@ pub(crate) async fn service(session: &Session) -> Result<Option<(String, String)
     }))
 }
 
+/// Whether Drydock's API, which is known to respond, has no `APIService`. That is standalone mode, without a real cluster.
+pub(crate) async fn is_standalone(session: &Session) -> bool {
+    matches!(session.find::<APIService>(None, API_SERVICE).await, Ok(None))
+}
+
 /// The `SubjectAccessReview` that asks whether a service account has a permission.
 pub(crate) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
     let user = format!("system:serviceaccount:{namespace}:{name}");

@@ -293,6 +293,8 @@ async fn forecast(
     }
     let forecast = Forecast {
         installation,
+        is_standalone: installation == InstallationState::Installed
+            && installation::is_standalone(session).await,
         unbridged_namespaces,
         bridge_failure,
         upgrade,

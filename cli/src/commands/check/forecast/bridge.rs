@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use drydock_drain::hints::DOCTOR;
 use drydock_drain::preflight::check::{UpgradeEffect, WorkloadPrediction};
-use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
+use super::Forecast;
 use crate::output::abridged;
 
 /// Whether Drydock is installed, and whether the evictions of other programs wait for it.
@@ -22,24 +22,28 @@ pub(crate) enum InstallationState {
     Unknown,
 }
 
-impl InstallationState {
-    /// Describes this state for the summary's heading. `excluded` has the namespaces that the bridge excludes. `failure` is set
-    /// if the controller's self-test has found that kube-apiserver does not reach the bridge.
-    pub(super) fn describe(self, excluded: &BTreeSet<String>, failure: Option<&BridgeFailure>) -> String {
+impl Forecast {
+    /// Describes the installation for the summary's heading.
+    pub(super) fn describe_installation(&self) -> String {
         const BYPASSED: &str = "Drydock is installed, but kubectl drain and autoscalers drain without it";
         const BRIDGED: &str = "Drydock is installed, and kubectl drain and autoscalers wait for it";
-        match (self, failure) {
+        let excluded = &self.unbridged_namespaces;
+        match (self.installation, &self.bridge_failure) {
             (_, Some(failure)) => format!("{BYPASSED}. {failure} Find the cause with {DOCTOR}."),
-            (Self::NotInstalled, _) => {
+            (InstallationState::NotInstalled, _) => {
                 "Drydock is not installed, so check assumes the chart's defaults.".to_owned()
             }
-            (Self::Installed, _) => format!("{BYPASSED}: its eviction bridge is off or down."),
-            (Self::Unknown, _) => {
+            (InstallationState::Installed, _) if self.is_standalone => {
+                "Drydock runs standalone, without a cluster, so kubectl drain does not wait for it."
+                    .to_owned()
+            }
+            (InstallationState::Installed, _) => format!("{BYPASSED}: its eviction bridge is off or down."),
+            (InstallationState::Unknown, _) => {
                 "Drydock is installed; it is unknown whether kubectl drain and autoscalers wait for it."
                     .to_owned()
             }
-            (Self::Bridged, _) if excluded.is_empty() => format!("{BRIDGED}."),
-            (Self::Bridged, _) => {
+            (InstallationState::Bridged, _) if excluded.is_empty() => format!("{BRIDGED}."),
+            (InstallationState::Bridged, _) => {
                 let excluded: Vec<_> = excluded.iter().cloned().collect();
                 format!(
                     "{BRIDGED}, except in {}, which its eviction bridge excludes.",

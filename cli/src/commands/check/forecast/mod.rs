@@ -75,6 +75,9 @@ const ONLY_WITH: OutcomeCase = (false, true);
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Forecast {
     pub(crate) installation: InstallationState,
+    /// Whether the server runs without a real cluster, and so can have no bridge.
+    #[serde(skip)]
+    pub(crate) is_standalone: bool,
     /// The workloads' namespaces in which evictions bypass the bridge, because its webhook excludes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
@@ -308,8 +311,7 @@ impl Forecast {
         let installation = if detail == Detail::Rollout {
             String::new()
         } else {
-            let (excluded, failure) = (&self.unbridged_namespaces, self.bridge_failure.as_ref());
-            format!(" {}", self.installation.describe(excluded, failure))
+            format!(" {}", self.describe_installation())
         };
         let nodes = counted(upgrade.nodes, "node");
         let workloads = counted(upgrade.workloads.len(), "workload");

@@ -2,6 +2,7 @@
 
 use drydock_drain::preflight::check::UpgradeOutcome;
 use drydock_drain::self_test::FAILURE_ANNOTATION;
+use drydock_machinery::names::API_SERVICE;
 
 use super::*;
 
@@ -66,6 +67,24 @@ async fn a_failed_self_test_of_the_holder_ends_the_promise_of_protection() {
         let text = text(&forecast, Detail::Brief);
         assert_eq!(text.contains("self-test"), !is_protected, "{text}");
         assert!(!text.contains("excludes"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_without_an_api_service_runs_standalone_and_has_no_bridge_to_repair() {
+    let api_service = format!("/apis/apiregistration.k8s.io/v1/apiservices/{API_SERVICE}");
+    for is_standalone in [true, false] {
+        let mut objects = three_nodes();
+        objects.0[DRYDOCK] = json!({"resources": []});
+        if !is_standalone {
+            objects.0[&api_service] = json!({"metadata": {"name": API_SERVICE}});
+        }
+        objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
+        let forecast = objects.check(None, |_| false).await.unwrap();
+        assert_eq!(json!(forecast)["installation"], "Installed");
+        let text = text(&forecast, Detail::Brief);
+        assert_eq!(text.contains("runs standalone"), is_standalone, "{text}");
+        assert_eq!(text.contains("off or down"), !is_standalone, "{text}");
     }
 }
 
