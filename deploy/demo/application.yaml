@@ -1,14 +1,22 @@
-# A database pod, whose hook waits for a backup and whose PDB needs one ready replica, and a web application with a single replica.
-apiVersion: v1
-kind: Pod
+# A database, whose hook waits for a backup and whose PDB needs one ready replica, and a web application. Each has a single replica.
+# On a cluster the database would be a StatefulSet, for which standalone mode creates no pods.
+apiVersion: apps/v1
+kind: Deployment
 metadata:
-  name: database-0
+  name: database
   namespace: default
-  labels: { app: database, backup: running }
+  labels: { app: database }
 spec:
-  nodeName: node-a
-  terminationGracePeriodSeconds: 1
-  containers: [{ name: database, image: example/database }]
+  replicas: 1
+  # Like a StatefulSet, this strategy rules out a surge.
+  strategy: { type: Recreate }
+  selector: { matchLabels: { app: database } }
+  template:
+    metadata:
+      labels: { app: database, backup: running }
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{ name: database, image: example/database }]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -29,10 +37,9 @@ spec:
   wait:
     until: pod.metadata.labels.backup == 'done'
   timeoutSeconds: 1800
-  # Without a finished backup, the pod stays. Only such a hook lets a drain evict a pod that has no controller.
+  # Without a finished backup, the pod stays.
   onFailure: Block
 ---
-# It comes after the database, so that its pod goes to node-b, which is still empty.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

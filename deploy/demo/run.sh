@@ -57,7 +57,12 @@ eventually 30 "the server did not become ready" kubectl get --raw /readyz
 "$bin/drydock-controller" --kubeconfig "$state/kubeconfig" --leader-elect --leader-elect-resource-namespace default \
   --surge=annotated --surge-unready-delay=2s --bind-address 127.0.0.1 --secure-port 0 >"$state/controller.log" 2>&1 &
 children+=($!)
-kubectl apply -f "$here/nodes.yaml" -f "$here/application.yaml" >/dev/null || fail "the application could not be applied"
+kubectl apply -f "$here/nodes.yaml" >/dev/null || fail "the nodes could not be applied"
+# The database starts first, so that it gets node-a, and web gets node-b, which is still empty.
+kubectl apply -f "$here/application.yaml" -l app=database >/dev/null || fail "the database could not be applied"
+database_is_on_node_a() { [ -n "$(kubectl get pods -l app=database --field-selector spec.nodeName=node-a -o name)" ]; }
+eventually 30 "the database did not get node-a" database_is_on_node_a
+kubectl apply -f "$here/application.yaml" >/dev/null || fail "the application could not be applied"
 kubectl wait --for=condition=Available deployment/web --timeout=30s >/dev/null || fail "web did not start"
 leads() { [ -n "$(kubectl get lease drydock-controller -o 'jsonpath={.spec.holderIdentity}')" ]; }
 eventually 30 "the controller did not start" leads
@@ -70,7 +75,7 @@ if [ "$mode" = run ]; then
   cat <<TEXT
 
 Drydock runs without a cluster: nodes and pods are simulated. All files are in $state.
-On node-b runs web, a Deployment with one replica. On node-a runs database-0, whose eviction a hook delays until it has
+On node-b runs web, a Deployment with one replica. On node-a runs database, whose eviction a hook delays until it has
 a backup, and whose PodDisruptionBudget (PDB) needs one ready replica. In two more terminals, in $(cd "$here/../.." && pwd):
 
   export KUBECONFIG=$state/kubeconfig PATH="$bin:$(dirname "$kubectl_path"):\$PATH"
@@ -90,11 +95,11 @@ Drain with Drydock. The old pod of web stays until the new one is ready:
   kubectl drydock drain node-a --wait=false
 
 Ask why the database is still there, and end the hook's wait:
-  kubectl drydock explain database-0
-  kubectl label pod database-0 backup=done --overwrite
+  kubectl drydock explain deploy/database
+  kubectl label pod -l app=database backup=done --overwrite
 
 Now the PDB blocks. Add a second replica, wait until the node is empty, and return it to service:
-  kubectl apply -f deploy/demo/second-replica.yaml
+  kubectl scale deploy/database --replicas=2
   kubectl drydock drain node-a
   kubectl drydock complete node-a --wait
 
@@ -162,6 +167,7 @@ show() {
   kubectl "$@" 2>&1 |
     sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see how workloads/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
     sed -e '/is draining already$/d' -e '/^ *heartbeat /d' -e '/^A workload that opts in/d' -e '/^Slowest to evict/d' |
+    sed -e '/^ *Drydock does not start a replacement/,/opt in to surges/d' |
     sed -e 's/^/    /' -e 's/^\( *\)\(Since [^.]*\.\) /\1\2\n\1/' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
     sed -e '/ Nothing recreates the$/{N;s/ \(Nothing recreates the\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
 }
@@ -170,8 +176,8 @@ show_quietly() {
   echo "  \$ kubectl $*"
   kubectl "$@" >>"$state/kubectl.log" 2>&1 || fail "kubectl $*"
 }
-explains() { [[ $(kubectl drydock explain database-0 | tr -s '[:space:]' ' ') =~ $1 ]]; }
-database_is_gone() { [[ $(kubectl get pod database-0 2>&1) == *NotFound* ]]; }
+explains() { [[ $(kubectl drydock explain deploy/database | tr -s '[:space:]' ' ') =~ $1 ]]; }
+database_has_moved() { [ "$(kubectl get pods -l app=database -o 'jsonpath={.items[*].spec.nodeName}')" = "node-b node-b" ]; }
 is_cordoned() { [ "$(kubectl get node node-a -o 'jsonpath={.spec.unschedulable}')" = true ]; }
 
 fields='{.type}|{.object.metadata.name}|{.object.spec.nodeName}|{.object.status.conditions[?(@.type=="Ready")].status}'
@@ -206,19 +212,18 @@ report node-a node-b
 
 heading "4. A hook delays the eviction of the database until its backup is done, which a label of the pod shows."
 eventually 30 "the hook does not wait for the backup" explains 'Waiting for .*labels.backup'
-show drydock explain database-0
-show_quietly label pod database-0 backup=done --overwrite
+show drydock explain deploy/database
+show_quietly label pod -l app=database backup=done --overwrite
 
 heading "5. Now its PodDisruptionBudget (PDB) protects the only replica, and Drydock says so. A second replica ends the wait."
 eventually 30 "the explanation does not name the PDB" explains 'Blocked: Budget'
-! database_is_gone || fail "the database was evicted in spite of its PDB"
+database_is_on_node_a || fail "the database was evicted in spite of its PDB"
 is_cordoned || fail "node-a is not cordoned"
-show drydock explain database-0
-cd "$here/../.."
-show_quietly apply -f deploy/demo/second-replica.yaml
+show drydock explain deploy/database
+show_quietly scale deploy/database --replicas=2
 
-heading "6. The database is evicted, the drain finishes, and the node returns to service."
-eventually 30 "the database was not evicted" database_is_gone
+heading "6. The database moves, the drain finishes, and the node returns to service."
+eventually 30 "the database did not move" database_has_moved
 show drydock drain node-a --timeout 30s
 show_quietly drydock complete drain-node-a --wait --timeout 30s
 ! is_cordoned || fail "node-a is still cordoned"

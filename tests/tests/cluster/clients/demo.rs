@@ -64,7 +64,7 @@ async fn the_tour_runs_on_make_run() -> Result<()> {
     let plugin = manual::block(TOUR, "check")? + &manual::blocks(TOUR, "plugin")?.concat();
     let printed = on_make_run(&format!("{plain}{plugin}")).await?;
     ensure!(
-        printed.contains("left: database web on node-b node-b."),
+        printed.contains("left: database database web on node-b node-b node-b."),
         "{printed}"
     );
     for command in plain.lines().chain(plugin.lines()) {

@@ -200,8 +200,7 @@ async fn get_started(shell: &Shell) -> Result<()> {
     shell
         .run(
             "kubectl apply -f deploy/demo/application.yaml
-             kubectl wait --for=condition=Available --timeout=50s deployment/web
-             kubectl wait --for=condition=Ready --timeout=50s pod/database-0",
+             kubectl wait --for=condition=Available --timeout=50s deployment/web deployment/database",
         )
         .await?;
     let check = manual::block("docs/getting-started.md", "check")?;
@@ -209,7 +208,7 @@ async fn get_started(shell: &Shell) -> Result<()> {
     ensure!(printed.contains("kubectl annotate deployment/web"), "{printed}");
     let with_plugin = manual::blocks("docs/getting-started.md", "plugin")?.concat();
     let printed = shell.run(&with_plugin).await?;
-    ensure!(printed.contains("pod default/database-0"), "{printed}");
+    ensure!(printed.contains("pod default/database-"), "{printed}");
     shell
         .run(&manual::block("docs/getting-started.md", "kubectl")?)
         .await?;
