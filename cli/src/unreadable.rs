@@ -157,6 +157,7 @@ fn finding(with: DrainerKind, object: &Unreadable) -> UpgradeEffect {
         },
         remedy: None,
         pdbs: Vec::new(),
+        files: Vec::new(),
         nodes: BTreeSet::new(),
         command: None,
         is_accepted: false,

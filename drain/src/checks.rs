@@ -30,7 +30,7 @@ macro_rules! checks {
 // `preflight` sorts findings of the same severity in this order.
 checks! {
     AllReplicas, Annotated, BudgetExhausted, BudgetIgnored, BudgetNever, BudgetNotComputable,
-    BudgetNotObserved, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControllerDown, Cordoned,
+    BudgetNotObserved, BudgetSelectsNothing, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControllerDown, Cordoned,
     DaemonSetPod, DataStore, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed, EvictionWebhook,
     FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
     HookJobPending, HookNotAccepted, HookOrderConflict, HookSlot, HookWithoutBudget, HookWouldFail,
@@ -41,7 +41,7 @@ checks! {
     OwnServer, Paced, PinnedVolume, PodGroup, Protected, Released, ReplacementNotReady,
     ReplacementUnknown, ReplacementUnschedulable, Restored, RunningWork, SchedulingGate,
     ScratchVolume, SharedVolume, SingleReplica,
-    SpreadAtRisk, StaticPod, StaticPodStopped, StuckTerminating, Surged, Throttled, ToleratesEverything,
+    SpreadAtRisk, StaticPod, StaticPodStopped, StuckTerminating, SurgeSkipped, Surged, Throttled, ToleratesEverything,
     TooManyInterceptors, UnderMaintenance, Unmanaged, UnmanagedPod, Unprotected, Webhook,
 }
 

@@ -16,6 +16,8 @@ const MAX_NAMED_WORKLOADS: usize = 3;
 /// One assumption of the prediction. Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assumption {
+    /// The pods were made from manifests, of which these kinds and objects were left out.
+    Manifests(Vec<String>),
     /// Some workloads have emptyDir volumes. The drainer is assumed to destroy them.
     EmptyDirs {
         /// How many workloads have one.
@@ -71,6 +73,13 @@ impl Assumption {
 impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Manifests(left_out) => {
+                f.write_str("Capacity, placement and admission were not judged: check assumes ready replicas on separate nodes that fit them.")?;
+                if left_out.is_empty() {
+                    return Ok(());
+                }
+                write!(f, " Left out: {}.", left_out.join(", "))
+            }
             Self::EmptyDirs { workloads, protected } => write!(
                 f,
                 "Workloads with emptyDir volumes: {workloads}. kubectl drain stops at them without --delete-emptydir-data, and \

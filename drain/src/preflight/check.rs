@@ -126,6 +126,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         effects.add(columns);
     }
     effects.add_lost(&lost);
+    effects.add_idle_budgets();
     let has_autoscaler = effects.has_autoscaler;
     let (workloads, assumptions) = effects.finish();
     let counted = workloads

@@ -143,13 +143,47 @@ impl<'a> EffectCollector<'a> {
         ] {
             let blockers = Blockers::among(&all);
             for judged in &all {
-                self.add_one(with, judged.clone(), blockers.prevent(judged));
+                self.add_one(
+                    self.key(judged.pod),
+                    with,
+                    judged.clone(),
+                    blockers.prevent(judged),
+                );
             }
         }
     }
 
-    fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>, is_behind_blocker: bool) {
-        let (pod, finding, key) = (judged.pod, judged.finding, self.key(judged.pod));
+    /// Warns of each PDB in manifests that counts no pod. Such a PDB is listed as if it were a workload.
+    pub(super) fn add_idle_budgets(&mut self) {
+        let facts = self.cluster.facts;
+        for budget in facts.budgets.iter().filter(|_| facts.is_from_manifests) {
+            if budget.status.as_ref().and_then(|status| status.current_healthy) > Some(0) {
+                continue;
+            }
+            let name = names::truncated(budgets::name(budget));
+            let message = format!("The PDB {name} selects no pod of the workloads that were judged.");
+            let finding = Warns
+                .finding(Check::BudgetSelectsNothing, message)
+                .because("the PDB selects no pod of the workloads that were judged")
+                .with_remedy(
+                    "Compare the PDB's namespace and selector with those of the pods that it should protect.",
+                );
+            // Findings are accepted by the annotations of a pod and its namespace.
+            let stand_in = Pod {
+                metadata: budget.metadata.clone(),
+                ..Pod::default()
+            };
+            let key = (
+                pod_fields::namespace(&stand_in).to_owned(),
+                format!("poddisruptionbudget/{name}"),
+            );
+            let judged = FindingOutcome::new(&stand_in, finding, UpgradeOutcome::Unharmed);
+            self.add_one(key, DrainerKind::Drydock, judged, false);
+        }
+    }
+
+    fn add_one(&mut self, key: Key, with: DrainerKind, judged: FindingOutcome<'_>, is_behind_blocker: bool) {
+        let (pod, finding) = (judged.pod, judged.finding);
         // Skip static pods, and the pods of DaemonSets that no drain has evicted so far. Keep the finding that such a pod's
         // `do-not-disrupt` annotation prevents Karpenter from replacing its node, or that it is a Service's last endpoint.
         let is_of_node = pods::is_static(&pod.metadata) || pods::is_daemon_set_pod(&pod.metadata);
@@ -198,6 +232,7 @@ impl<'a> EffectCollector<'a> {
                 .map(|budget| names::truncated(budgets::name(budget)).into_owned())
                 .collect(),
             nodes: BTreeSet::new(),
+            files: Vec::new(),
             command: finding.command,
             is_warning: judged.is_warning,
             is_behind_blocker,

@@ -107,6 +107,8 @@ pub struct ClusterFacts {
     pub nodes_with_unknown_pods: BTreeSet<String>,
     /// Whether the objects were saved over some minutes, as the files of a support bundle are.
     pub is_saved_gradually: bool,
+    /// Whether the pods were made from manifests. Their author is also warned of a PDB or an opt-in that has no effect.
+    pub is_from_manifests: bool,
 }
 
 impl ClusterFacts {

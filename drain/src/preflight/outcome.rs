@@ -215,6 +215,7 @@ impl<'a> OutcomePredictor<'a> {
             | Check::OwnServer
             | Check::Annotated
             | Check::BudgetIgnored
+            | Check::BudgetSelectsNothing
             | Check::BusyPod
             | Check::ClockSkew
             | Check::ControllerDown
@@ -277,6 +278,7 @@ impl<'a> OutcomePredictor<'a> {
             | Check::StaticPod
             | Check::StaticPodStopped
             | Check::StuckTerminating
+            | Check::SurgeSkipped
             | Check::Surged
             | Check::Throttled
             | Check::TooManyInterceptors

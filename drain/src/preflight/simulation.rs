@@ -22,7 +22,8 @@ use super::scheduler::{Destination, ReplacementScheduler, Unschedulable, is_tied
 use super::scope::SimulatedDrain;
 use super::serving::serving_workload;
 use super::surge_outcome::{
-    SimulatedReplicas, SurgeContext, SurgeOutcome, data_store, ignored_raise, invalid_annotations,
+    SimulatedReplicas, SurgeContext, SurgeOutcome, data_store, defeated_opt_in, ignored_raise,
+    invalid_annotations,
 };
 use super::{budget_advice, doubts, losses, pinned, pools, termination};
 use crate::checks::Check;
@@ -278,6 +279,7 @@ impl<'a> Simulation<'a> {
         findings.extend(losses::on_node(cluster, pod));
         if !self.drain.is_plain {
             findings.extend(surge_outcome.findings(pod, cluster.service_of(pod)));
+            findings.extend(defeated_opt_in(cluster.facts, found, surge_outcome));
             if surge_outcome.is_surged() {
                 findings.extend(losses::shared_claim(cluster, pod));
                 findings.extend(data_store(cluster.facts, pod));

@@ -148,6 +148,24 @@ pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Findin
         .collect()
 }
 
+/// Warns the author of manifests that a workload has opted in, but that a guard prevents its surge.
+pub(super) fn defeated_opt_in(
+    facts: &ClusterFacts,
+    found: &ParsedPod,
+    outcome: &SurgeOutcome,
+) -> Option<Finding> {
+    let SurgeOutcome::Skipped(why) = outcome else {
+        return None;
+    };
+    if !(facts.is_from_manifests && facts.surge_opt_in(found)?.is_ok()) {
+        return None;
+    }
+    let name = &facts.workloads.of(&found.pod)?.name;
+    let message = format!("{name} has opted in to surges, but no replacement starts first: {why}.");
+    let finding = Warns.finding(Check::SurgeSkipped, message);
+    Some(finding.because(format!("the opt-in has no effect, since {why}")))
+}
+
 /// Warns if the surged pod's workload looks like a data store.
 pub(super) fn data_store(facts: &ClusterFacts, pod: &Pod) -> Option<Finding> {
     let workload = facts.workloads.of(pod).filter(|one| one.is_data_store)?;

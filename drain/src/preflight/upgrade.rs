@@ -64,6 +64,9 @@ pub struct UpgradeEffect {
     pub pdbs: Vec<String>,
     /// The nodes whose drains have the effect.
     pub nodes: BTreeSet<String>,
+    /// If manifests were checked, the files of the workload and of `pdbs`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
     /// A shell command that shows details or fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,

@@ -187,7 +187,8 @@ pub fn scaled(value: &IntOrString, total: usize) -> usize {
 }
 
 /// A number, or a percentage of `total` rounded up.
-pub(super) fn scaled_up(value: &IntOrString, total: usize) -> usize {
+#[must_use]
+pub fn scaled_up(value: &IntOrString, total: usize) -> usize {
     hundredths(value, total).div_ceil(100)
 }
 

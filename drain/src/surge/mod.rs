@@ -35,7 +35,7 @@ pub use self::counts::{ReplicaCounts, is_available};
 pub use self::deployment::{
     Deployment, NoSurgeReason, PodFacts, SIDE_EFFECTS_NOTICE, SurgeMethod, SurgeOptIn, TemplateFacts,
     ignored_opt_in, is_exclusive, method, needs_every_replica, never_allowing_budget, never_allows, scaled,
-    select, selects_one_node,
+    scaled_up, select, selects_one_node,
 };
 pub use self::detachment::{DETACHED_KEY, Detachment, controller_of, has_detachment_metadata, reattach};
 pub use self::double_count::DoubleCount;
