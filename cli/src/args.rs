@@ -97,6 +97,9 @@ pub enum Command {
   # In a pipeline: also fail if any workload but shop/reports would go down
   kubectl drydock check --fail-on down --ignore shop/reports
 
+  # Check a chart before it is merged, without a cluster
+  helm template shop chart/ | kubectl drydock check -f -
+
   # Check a dump, without access to the cluster
   kubectl get -A -o json --show-managed-fields \\
     no,ns,po,pdb,deploy,sts,hpa,svc,pvc,pv,quota,limits,validatingwebhookconfigurations,mutatingwebhookconfigurations,apiservices,leases > dump.json

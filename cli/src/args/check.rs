@@ -24,8 +24,8 @@ pub struct CheckFlags {
     /// managed upgrade does.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(..=100))]
     pub spare_nodes: u8,
-    /// Read the objects from a dump instead of the cluster: a JSON or YAML file, a directory, or - for standard input.
-    /// Repeatable.
+    /// Read manifests or a dump instead of the cluster: a JSON or YAML file, a directory, or - for standard input. For
+    /// manifests, -n is the namespace of the objects that have none. Repeatable.
     #[arg(short = 'f', long, value_name = "FILE")]
     pub filename: Vec<PathBuf>,
     /// Exit with 8 on these findings. A blocked drain always counts, unless you pass never.

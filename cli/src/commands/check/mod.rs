@@ -1,9 +1,10 @@
-//! `check`: reads a cluster or its dump once, and predicts a drain of each node in turn.
+//! `check`: reads a cluster, its dump or manifests once, and predicts a drain of each node in turn.
 //!
 //! The *bridge* is our eviction webhook, through which other programs' drains wait for Drydock. A *rollout* is a NodeRollout.
 
 pub(crate) mod dump;
 pub(super) mod forecast;
+mod manifests;
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use self::dump::Dump;
+use self::dump::unapplied::Unapplied;
 use self::forecast::{Detail, Forecast, InstallationState};
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use crate::api::Session;
@@ -154,8 +156,13 @@ async fn of_dump(
     clock: &dyn Clock,
 ) -> Result<Forecast, Error> {
     let namespace = connection.namespace.as_deref().filter(|name| !name.is_empty());
-    let dump = Dump::read(&flags.filename)?.open(namespace, connection.same_cluster(), clock.now());
-    if let Some(warning) = &dump.warning {
+    let dump = Dump::read(&flags.filename)?;
+    if dump.has_only_manifests() {
+        return of_manifests(dump.unapplied, namespace, flags, clock);
+    }
+    let passed_over = dump.passed_over(namespace);
+    let dump = dump.open(namespace, connection.same_cluster(), clock.now());
+    for warning in passed_over.iter().chain(&dump.warning) {
         note(&format!("Warning: {}", printable(warning)));
     }
     let mut scope = scope(&dump.session, namespace, flags).await?;
@@ -166,6 +173,37 @@ async fn of_dump(
     }
     forecast.absent_kinds = Some(dump.absent_kinds);
     Ok(forecast)
+}
+
+/// Predicts an upgrade of a cluster that runs these manifests, and Drydock with the [`CHART_DEFAULTS`].
+fn of_manifests(
+    unapplied: Unapplied,
+    namespace: Option<&str>,
+    flags: &CheckFlags,
+    clock: &dyn Clock,
+) -> Result<Forecast, Error> {
+    if !flags.nodes.is_empty() || flags.selector.as_ref().is_some_and(|text| !text.is_empty()) {
+        return Err(Error::Usage(
+            "manifests have no nodes to select. For several files, repeat -f or name their directory"
+                .to_owned(),
+        ));
+    }
+    let (mut facts, manifests) = manifests::apply(unapplied, namespace.unwrap_or("default"))?;
+    let deadline;
+    (facts.surge, facts.surges_rollouts, deadline) = CHART_DEFAULTS;
+    facts.spec = default_drain();
+    let scenario = UpgradeScenario {
+        spare_nodes: flags.spare_nodes.into(),
+        ignored: flags.ignore.clone(),
+        bridge: Some(BridgeSettings {
+            deadline: Some(deadline),
+            ..BridgeSettings::default()
+        }),
+        ..UpgradeScenario::default()
+    };
+    let mut upgrade = predict(&facts, &scenario, clock.now());
+    propose_opt_ins(&mut facts, &scenario, clock.now(), &mut upgrade);
+    Ok(manifests.forecast(upgrade))
 }
 
 async fn scope<'a>(
@@ -300,6 +338,7 @@ async fn forecast(
         upgrade,
         not_checked: read.into_unread(),
         absent_kinds: None,
+        manifests: None,
     };
     Ok((forecast, facts))
 }

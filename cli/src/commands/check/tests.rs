@@ -12,6 +12,7 @@ use crate::selectors::NAMESPACE_LABEL;
 use crate::{golden, mock};
 
 mod bridge;
+mod manifests;
 mod odd_objects;
 mod opt_in;
 mod own_pods;

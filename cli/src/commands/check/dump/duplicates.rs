@@ -59,9 +59,14 @@ pub(super) fn choose(earlier: &str, later: &str) -> DuplicateChoice {
     }
 }
 
-/// Whether the object has the identity that a cluster gives it.
+/// Whether the object has the identity that a cluster gives it. Generated manifests can have these fields, but empty.
 pub(super) fn is_stored(json: &str) -> bool {
-    decode::<Value>(json).is_ok_and(|object| origin(&object) == ObjectOrigin::Stored)
+    decode::<Value>(json).is_ok_and(|object| {
+        identity(&object)
+            .into_iter()
+            .flatten()
+            .any(|text| text.as_str() != Some(""))
+    })
 }
 
 /// Whether nothing shows that the object is from a cluster.

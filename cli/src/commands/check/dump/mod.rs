@@ -1,7 +1,7 @@
 //! Reads cluster dumps for `check`, as `kubectl get` and `kubectl cluster-info dump` write them. Start at [`Dump::read`].
 //!
 //! `text` decodes a file, `json` or `yaml` splits it into objects, and `api` serves them in place of a cluster. A "manifest" here
-//! is an object that shows no sign of having been stored in a cluster.
+//! is an object that shows no sign of having been stored in a cluster. `unapplied` keeps those.
 
 mod api;
 mod coverage;
@@ -13,6 +13,7 @@ mod lease;
 #[cfg(test)]
 mod tests;
 mod text;
+pub(super) mod unapplied;
 mod yaml;
 
 use std::borrow::Cow;
@@ -35,6 +36,7 @@ use self::duplicates::DuplicateChoice;
 use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
 use self::kinds::{KNOWN, KnownKind};
 use self::text::{DumpText, Sink};
+use self::unapplied::{Unapplied, without_nulls};
 use crate::api::Session;
 use crate::error::Error;
 use crate::output::{abridged, counted};
@@ -103,6 +105,7 @@ pub(crate) struct Dump {
     has_last_page: BTreeMap<String, bool>,
     /// The objects for which `objects` has a placeholder.
     unreadable: Vec<Unreadable>,
+    pub(super) unapplied: Unapplied,
 }
 
 /// A dump, ready to be used in place of a cluster.
@@ -126,6 +129,9 @@ impl Dump {
         for path in paths {
             dump.read_path(path, &mut manifests)?;
         }
+        if dump.has_only_manifests() {
+            return Ok(dump);
+        }
         if let Some((_, error)) = manifests
             .into_iter()
             .find(|(key, _)| !dump.positions.contains_key(key))
@@ -139,10 +145,11 @@ impl Dump {
                 )));
             }
             let names: Vec<_> = paths.iter().map(|path| name_of(path)).collect();
-            return Err(Error::Dump(format!(
-                "{}: there are no pods. {NEEDS_PODS}",
+            let stored = dump.unapplied.first_stored.unwrap_or_default();
+            return Err(Error::Dump(printable(&format!(
+                "{}: there are no pods. This is a dump, since {stored} has a uid or resourceVersion. {NEEDS_PODS}",
                 names.join(", ")
-            )));
+            ))));
         }
         if let Some((kind, _)) = dump.has_last_page.iter().find(|(_, has)| !**has) {
             return Err(Error::Dump(format!(
@@ -151,6 +158,16 @@ impl Dump {
         }
         dump.drop_unapplied();
         Ok(dump)
+    }
+
+    /// Whether nothing in the files comes from a cluster.
+    pub(super) fn has_only_manifests(&self) -> bool {
+        self.pods.is_empty() && self.unidentified.is_empty() && self.unapplied.first_stored.is_none()
+    }
+
+    /// A warning of the workloads' manifests that a check of the dump passes over.
+    pub(super) fn passed_over(&self, namespace: Option<&str>) -> Option<String> {
+        self.unapplied.without_pods(&self.pods, namespace)
     }
 
     fn describe_unidentified(&self) -> Option<String> {
@@ -176,10 +193,12 @@ impl Dump {
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
         let failed = |fault: DumpError| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
         let (before, objects_before, unidentified_before) = (self.bytes, self.count, self.unidentified.len());
+        self.unapplied.begin_file(name_of(path));
         let read = if path == Path::new("-") {
             self.read_stream(io::stdin().lock(), 0)
         } else if path.is_dir() {
             let entries = dumps_in(path).map_err(|error| failed(error.into()))?;
+            self.unapplied.inspect_directory(path, &entries);
             return entries
                 .iter()
                 .try_for_each(|entry| self.read_path(entry, manifests));
@@ -198,7 +217,13 @@ impl Dump {
         if read.is_ok() && self.bytes == before && !is_diagnostic(path) {
             return Err(failed(DumpError::Empty));
         }
-        read.map_err(failed)
+        read.map_err(|fault| {
+            Error::Dump(printable(&format!(
+                "{}: {fault}{}",
+                name_of(path),
+                self.unapplied.hint()
+            )))
+        })
     }
 
     /// Reads one stream, within the size limit of the whole dump. `size` is 0 if it is not known in advance.
@@ -226,6 +251,7 @@ impl Dump {
             let lacks_type = kind.is_empty() || (api_version.is_empty() && kinds::may_be_read(kind));
             self.unidentified
                 .extend(lacks_type.then(|| stored_name(json)).flatten());
+            self.unapplied.add_other(api_version, kind);
             return self.within_limit(0);
         };
         let resource = &known.resource;
@@ -250,6 +276,9 @@ impl Dump {
                     .as_ref()
                     .is_none_or(|status| status.phase.is_none())
                 {
+                    let is_stored = duplicates::is_stored(json);
+                    self.unapplied
+                        .add(known, &key, &self.packer.pack(json), is_stored);
                     self.manifests.push((key, line));
                     return Ok(());
                 }
@@ -258,11 +287,16 @@ impl Dump {
             }
             DumpedObject::Other(object, json) => {
                 self.time = self.time.max(object.time(kind));
-                (
-                    (object.metadata.namespace, object.metadata.name),
-                    self.packer.pack(&json),
-                    None,
-                )
+                let Identity {
+                    namespace,
+                    name,
+                    uid,
+                    resource_version,
+                } = object.metadata;
+                let is_stored = uid.iter().chain(&resource_version).any(|text| !text.is_empty());
+                let (key, json) = ((namespace, name), self.packer.pack(&json));
+                self.unapplied.add(known, &key, &json, is_stored);
+                (key, json, None)
             }
         };
         let all = self.objects.entry(&resource.plural).or_default();
@@ -299,10 +333,13 @@ impl Dump {
         decode_with(json, read).or_else(|error| {
             let kind = &known.resource.kind;
             if !duplicates::is_stored(json) {
-                return Err(DumpError::Invalid(
-                    line,
-                    format!("the {kind} is not valid: {error}"),
-                ));
+                let json = without_nulls(json).to_string();
+                return decode_with(&json, read).map_err(|error| {
+                    let cause = Unreadable::new(kind, &json, &error)
+                        .with_field(&json, known.validate)
+                        .cause;
+                    DumpError::Invalid(line, format!("the {kind} is not valid: {cause}"))
+                });
             }
             let object = Unreadable::new(kind, json, &error).with_field(json, known.validate);
             let Some(Ok(placeholder)) = object.placeholder(json).map(|json| read(&json)) else {
@@ -389,6 +426,10 @@ impl Dump {
 const CHART_API_VERSION: &str = "v2";
 
 impl Sink for Dump {
+    fn set_helm_source(&mut self, template: Option<&[u8]>) {
+        self.unapplied.set_helm_source(template);
+    }
+
     fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError> {
         if !json.starts_with('{') {
             return Ok(());
@@ -491,16 +532,18 @@ impl DumpedObject {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ObjectTimes {
-    metadata: Name,
+    metadata: Identity,
     spec: Value,
     status: Value,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
-struct Name {
+#[serde(default, rename_all = "camelCase")]
+struct Identity {
     namespace: String,
     name: String,
+    uid: Option<String>,
+    resource_version: Option<String>,
 }
 
 impl ObjectTimes {

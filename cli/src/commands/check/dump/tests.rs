@@ -204,12 +204,12 @@ fn an_error_names_the_file_and_the_cause() {
     fs::write(root.join("shop/logs.txt"), "{").unwrap();
     for (content, named, cause) in [
         (
-            "apiVersion: apps/v1\nkind: Deployment\n",
+            "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: a, uid: u}\n",
             &root,
             "there are no pods",
         ),
         (
-            "\napiVersion: v1\nkind: Pod\nmetadata: {name: a}\n",
+            "\napiVersion: v1\nkind: Pod\nmetadata: {name: a, uid: u}\n",
             &file,
             "line 2: the pod a has no status",
         ),

@@ -39,9 +39,11 @@ fn is_log(line: &[u8]) -> bool {
     shape.take(13).eq(*b"0000 00:00:00")
 }
 
-/// Receives the JSON of a file's objects, each with a line number for error messages. The YAML reader may skip objects of
-/// kinds that `check` does not read.
+/// Receives the JSON of a file's objects, each with a line number for error messages. Of an object whose kind `check` does not
+/// read, the YAML reader passes on only the kind.
 pub(super) trait Sink {
+    /// Takes the template from which Helm has rendered the next document.
+    fn set_helm_source(&mut self, template: Option<&[u8]>);
     /// Takes an item of a list.
     fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError>;
     /// Takes a top-level object. For a list, it is called after `add_item`, with the list's other fields, such as `kind`.

@@ -47,7 +47,13 @@ pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), 
         };
         if begins_with_word(&line, b"---") || begins_with_word(&line, b"...") {
             std::mem::take(&mut document).end(dump)?;
+            dump.set_helm_source(None);
             continue;
+        }
+        if let Some(template) = line.strip_prefix(b"# Source: ")
+            && document.rest.indent.is_none()
+        {
+            dump.set_helm_source(Some(template));
         }
         if document.has_preamble_before(&line) {
             return Err(DumpError::Preamble(document.rest.line));
@@ -147,6 +153,8 @@ impl Document {
             self.rest.text.append(&mut item.text);
         } else if item.kind.as_deref().is_none_or(kinds::may_be_read) {
             dump.add_item(&item.decode()?.to_string(), item.line)?;
+        } else {
+            dump.add_item(&json!({"kind": item.kind}).to_string(), item.line)?;
         }
         Ok(())
     }

@@ -91,6 +91,17 @@ pub(crate) struct Forecast {
     /// If the input is a dump, the kinds that `check` expects in it, but of which it has no object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent_kinds: Option<Vec<&'static str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) manifests: Option<JudgedManifests>,
+}
+
+/// What was judged, if the input is manifests.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct JudgedManifests {
+    pub(crate) workloads: usize,
+    /// The kinds and the workloads that were not judged.
+    pub(crate) left_out: Vec<String>,
 }
 
 type WorkloadFinding<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
@@ -300,6 +311,12 @@ impl Forecast {
     }
 
     fn heading(&self, detail: Detail) -> String {
+        if let Some(manifests) = &self.manifests {
+            return format!(
+                "Judged the manifests of {}. The column \"with Drydock\" decides the exit code, and assumes the chart's defaults.",
+                counted(manifests.workloads, "workload")
+            );
+        }
         let upgrade = &self.upgrade;
         let spares = match upgrade.spare_nodes {
             0 => String::new(),
@@ -574,10 +591,28 @@ fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize
         details: if detail == Detail::Wide {
             details(members)
         } else {
-            Vec::new()
+            files(members)
         },
     };
     (names.len(), group)
+}
+
+/// A line for each workload that comes from manifests, with the files of its findings.
+fn files(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
+    let known = members.iter().filter(|(_, effect)| !effect.files.is_empty());
+    let lines: BTreeSet<_> = known.map(|member| subject(*member)).collect();
+    lines.into_iter().map(|line| (line, None)).collect()
+}
+
+/// The workload, and the nodes or the files that the finding is about.
+fn subject((workload, effect): WorkloadFinding<'_>) -> String {
+    let (namespace, name) = (&workload.namespace, &workload.name);
+    let nodes: Vec<&str> = effect.nodes.iter().map(String::as_str).collect();
+    match (nodes.as_slice(), effect.files.as_slice()) {
+        ([], []) => format!("{namespace}/{name}"),
+        ([], files) => format!("{namespace}/{name} in {}", files.join(", ")),
+        (nodes, _) => format!("{namespace}/{name} on {}", nodes.join(", ")),
+    }
 }
 
 /// The lines for `-o wide`: each message after the names of its workloads, paired with its suggested command. Workloads share a
@@ -585,7 +620,6 @@ fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize
 fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
     let mut subjects: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for (workload, effect) in members {
-        let nodes: Vec<&str> = effect.nodes.iter().map(String::as_str).collect();
         let own = (!effect.check.is_about_budgets()).then_some(&workload.name);
         let key = (
             &workload.namespace,
@@ -594,9 +628,10 @@ fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
             &effect.message.text,
             &effect.command,
         );
-        let on = if nodes.is_empty() { "" } else { " on " };
-        let subject = format!("{}/{}{on}{}", workload.namespace, workload.name, nodes.join(", "));
-        subjects.entry(key).or_default().insert(subject);
+        subjects
+            .entry(key)
+            .or_default()
+            .insert(subject((workload, effect)));
     }
     let lines = subjects
         .into_iter()

@@ -51,7 +51,8 @@ pub(super) struct CauseGroup {
     pub(super) cause: String,
     pub(super) names: String,
     pub(super) remedy: Option<&'static str>,
-    /// The messages for `-o wide`, each with its suggested command.
+    /// The lines that stand in for `names`: the messages for `-o wide`, each with its suggested command, or the files of
+    /// manifests.
     #[serde(skip)]
     pub(super) details: Vec<(String, Option<String>)>,
 }
