@@ -6,6 +6,7 @@
 
 mod advice;
 mod app;
+mod manifests;
 mod opt_in;
 mod scene;
 mod shapes;

@@ -183,7 +183,7 @@ async fn replicas_follow_the_defaults_and_the_hpa() {
             vec![web(3), reference("onsuccess"), pdb("minAvailable", 2)],
             NEVER,
         ),
-        (vec![web(3), reference("never"), pdb("minAvailable", 2)], ""),
+        (vec![web(3), reference("never"), pdb("minAvailable", 4)], ""),
     ])
     .await;
 }
