@@ -178,7 +178,7 @@ fn options_of(eviction: &Value, namespace: &str, name: &str) -> Result<DeleteOpt
         ));
     }
     match eviction.get("deleteOptions").filter(|options| !options.is_null()) {
-        Some(options) => DeleteOptions::parse(&Query::default(), Some(options.clone()), "policy/v1"),
+        Some(options) => DeleteOptions::parse(&Query::default(), Some(options.clone())),
         None => Ok(DeleteOptions::default()),
     }
 }

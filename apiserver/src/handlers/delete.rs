@@ -33,11 +33,7 @@ pub(super) async fn delete<S: Store>(
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
     let sent = sent_options(call, body).await?;
-    let options = DeleteOptions::parse(
-        &call.context.query,
-        sent,
-        &call.endpoint.served_version().api_version,
-    )?;
+    let options = DeleteOptions::parse(&call.context.query, sent)?;
     let format = call.format(representation)?;
     let (endpoint, namespace, name) = (&call.endpoint, &call.namespace, &call.name);
     let deleted = if options.unsafe_delete {

@@ -25,8 +25,7 @@ pub(super) async fn delete_collection<S: Store>(
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::List)?;
     let sent = delete::sent_options(call, body).await?;
-    let version = &call.endpoint.served_version().api_version;
-    let options = DeleteOptions::parse_for_collection(&call.context.query, sent, version)?;
+    let options = DeleteOptions::parse_for_collection(&call.context.query, sent)?;
     let include = IncludeObject::parse(&call.context.query, representation)?;
     let page = list::page(call).await?;
     let found: Vec<Arc<CachedObject>> = page.objects.collect();

@@ -20,7 +20,7 @@ pub fn fuzz_parse(bytes: &[u8]) {
         get_freshness(&query).is_ok(),
         WriteOptions::parse("CreateOptions", &query).is_ok(),
         WriteOptions::parse_apply(&query).is_ok(),
-        DeleteOptions::parse(&query, None, "example.com/v1").is_ok(),
+        DeleteOptions::parse(&query, None).is_ok(),
     ];
     // Ignore errors: the fuzzer looks only for panics.
     std::hint::black_box(results);

@@ -170,6 +170,10 @@ pub async fn options_come_from_the_body_or_the_query(api: &Endpoint) -> Result<(
                 super::GROUP_VERSION
             ),
         ),
+        (
+            "application/json",
+            r#"{"kind":"DeleteOptions","apiVersion":"meta/v1","dryRun":["All"]}"#.to_owned(),
+        ),
         ("application/yaml", "dryRun: [All]\n".to_owned()),
         ("", "{\"dryRun\":[\"All\"]}".to_owned()),
     ];

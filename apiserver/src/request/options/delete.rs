@@ -81,17 +81,13 @@ struct DeleteOptionsBody {
 }
 
 impl DeleteOptions {
-    /// Reads the options from the body, or from the query if there is no body. `group_version` is the group and version in the
-    /// URL. It is one of the accepted values for the body's `apiVersion`.
+    /// Reads the options from the body, or from the query if there is no body.
     ///
     /// # Errors
     /// 400 for a body that is not `DeleteOptions` or a grace period that is not a number, 422 for other invalid values.
-    pub fn parse(
-        query: &Query,
-        body: Option<serde_json::Value>,
-        group_version: &str,
-    ) -> Result<Self, ApiError> {
+    pub fn parse(query: &Query, body: Option<serde_json::Value>) -> Result<Self, ApiError> {
         let body = match body {
+            Some(serde_json::Value::Null) => DeleteOptionsBody::default(),
             Some(value) => {
                 serde_json::from_value(value).map_err(|error| ApiError::bad_request(error.to_string()))?
             }
@@ -107,14 +103,14 @@ impl DeleteOptions {
                 ..DeleteOptionsBody::default()
             },
         };
-        Self::check(body, group_version)
+        Self::check(body)
     }
 
-    fn check(body: DeleteOptionsBody, group_version: &str) -> Result<Self, ApiError> {
+    fn check(body: DeleteOptionsBody) -> Result<Self, ApiError> {
         let kind = body.kind.as_deref().unwrap_or_default();
         let version = body.api_version.as_deref().unwrap_or_default();
-        let is_known_version = ["", "v1", "meta.k8s.io/v1", group_version].contains(&version);
-        if !matches!(kind, "" | "DeleteOptions") || !is_known_version {
+        // Kubernetes registers this kind without a version, so any well-formed one will do. Ruby's client sends `meta/v1`.
+        if !matches!(kind, "" | "DeleteOptions") || version.matches('/').count() > 1 {
             return Err(ApiError::bad_request(format!(
                 "the object provided is unrecognized (must be of type DeleteOptions): {kind:?} in version {version:?}"
             )));
@@ -183,11 +179,7 @@ impl DeleteOptions {
     /// # Errors
     /// Those of [`Self::parse`]. 400 for a `shardSelector`, and 422 for an unsafe delete, because corrupt objects must be deleted
     /// one by one.
-    pub fn parse_for_collection(
-        query: &Query,
-        body: Option<serde_json::Value>,
-        group_version: &str,
-    ) -> Result<Self, ApiError> {
+    pub fn parse_for_collection(query: &Query, body: Option<serde_json::Value>) -> Result<Self, ApiError> {
         // Lists and watches ignore this selector, because their clients can filter the result. A delete cannot be undone.
         if query.all("shardSelector").any(|selector| !selector.is_empty()) {
             return Err(ApiError::bad_request(
@@ -195,7 +187,7 @@ impl DeleteOptions {
             ));
         }
         let is_in_query = body.is_none();
-        let mut options = Self::parse(query, body, group_version)?;
+        let mut options = Self::parse(query, body)?;
         if is_in_query {
             // The query's `resourceVersion` is an option of the list, and not a precondition for each object.
             options.preconditions.resource_version = None;

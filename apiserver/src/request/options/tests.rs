@@ -142,12 +142,12 @@ fn delete_options_come_from_the_body_or_the_query() {
     let body =
         serde_json::json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
     let query = Query::parse("propagationPolicy=Foreground&dryRun=All");
-    let parsed = DeleteOptions::parse(&query, Some(body), "g/v").unwrap();
+    let parsed = DeleteOptions::parse(&query, Some(body)).unwrap();
     assert_eq!(
         (parsed.propagation, parsed.dry_run),
         (Some(Propagation::Orphan), false)
     );
-    let parsed = DeleteOptions::parse(&query, None, "g/v").unwrap();
+    let parsed = DeleteOptions::parse(&query, None).unwrap();
     assert_eq!(
         (parsed.propagation, parsed.dry_run),
         (Some(Propagation::Foreground), true)
@@ -170,7 +170,7 @@ fn invalid_delete_options_are_rejected() {
             "Unsupported value: [\"Some\"]: supported values: \"All\"",
         ),
     ] {
-        let found = causes(DeleteOptions::parse(&Query::parse(query), None, "g/v"));
+        let found = causes(DeleteOptions::parse(&Query::parse(query), None));
         assert!(
             found.iter().any(|(_, message)| message.contains(text)),
             "{query}: {found:?}"
@@ -184,19 +184,19 @@ fn invalid_delete_options_are_rejected() {
         ("preconditions", serde_json::json!({})),
     ] {
         let body = serde_json::json!({UNSAFE_DELETE: true, other: value});
-        let found = causes(DeleteOptions::parse(&Query::default(), Some(body), "g/v"));
+        let found = causes(DeleteOptions::parse(&Query::default(), Some(body)));
         let why = format!("Invalid value: true: cannot be set together with .{other}");
         assert_eq!(found, [(UNSAFE_DELETE.to_owned(), why)]);
     }
     let alone = Query::parse(&format!("{UNSAFE_DELETE}=true"));
-    assert!(DeleteOptions::parse(&alone, None, "g/v").unwrap().unsafe_delete);
+    assert!(DeleteOptions::parse(&alone, None).unwrap().unsafe_delete);
     assert_eq!(
-        causes(DeleteOptions::parse_for_collection(&alone, None, "g/v"))[0].0,
+        causes(DeleteOptions::parse_for_collection(&alone, None))[0].0,
         UNSAFE_DELETE
     );
     let foreign = serde_json::json!({"kind": "Pod", "apiVersion": "v1"});
     assert_eq!(
-        DeleteOptions::parse(&Query::default(), Some(foreign), "g/v")
+        DeleteOptions::parse(&Query::default(), Some(foreign))
             .unwrap_err()
             .code(),
         400
