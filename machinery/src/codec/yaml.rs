@@ -1,17 +1,17 @@
 //! YAML decoding as in Kubernetes: only the first document, YAML 1.1 scalars, aliases within a budget.
 
-use std::fmt;
-use std::io::Cursor;
+mod tree;
 
-use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value, map::Entry};
-use serde_saphyr::options::DuplicateKeyPolicy;
+use std::borrow::Cow;
+
+use serde_json::Value;
+use serde_saphyr::budget::EnforcingPolicy;
+use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 use serde_saphyr::{Options, Spanned};
 
-use super::{DecodeError, Decoded, StrictError};
+use self::tree::Node;
+use super::{DecodeError, Decoded};
 use crate::decode_error::strict::MAX_KEY_BYTES;
-use crate::excerpt;
-use crate::field_error::MAX_ERRORS;
 
 /// The maximum number of nodes of a document, expanded aliases included.
 const MAX_NODES: usize = 20_000;
@@ -90,18 +90,26 @@ fn is_same_in_yaml(value: &Value, depth: usize, nodes: &mut usize) -> bool {
 }
 
 fn decode_document(bytes: &[u8], max_nodes: usize) -> Result<Decoded, DecodeError> {
-    let mut reader = Cursor::new(bytes);
-    let mut documents = serde_saphyr::read_with_options::<_, Node>(&mut reader, options(max_nodes));
-    match documents.next() {
-        Some(Ok(node)) => Ok(Decoded {
-            value: node.value,
-            duplicates: node.duplicates,
-        }),
-        Some(Err(error)) => Err(decode_error(&error)),
-        None => Ok(Decoded {
-            value: Value::Null,
-            duplicates: Vec::new(),
-        }),
+    let text = text_of(bytes).ok_or_else(|| DecodeError::Yaml("invalid UTF-8 or UTF-16".to_owned()))?;
+    let first = serde_saphyr::iter_from_str_with_options::<Spanned<Node>>(&text, options(max_nodes)).next();
+    let mut duplicates = Vec::new();
+    let value = match first {
+        Some(root) => tree::to_json(
+            root.map_err(|error| decode_error(&error))?,
+            &text,
+            &mut duplicates,
+        )?,
+        None => Value::Null,
+    };
+    Ok(Decoded { value, duplicates })
+}
+
+/// Decodes UTF-8, or UTF-16 after a byte order mark.
+fn text_of(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest).ok().map(Cow::Owned),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest).ok().map(Cow::Owned),
+        _ => str::from_utf8(bytes).ok().map(Cow::Borrowed),
     }
 }
 
@@ -116,12 +124,15 @@ fn options(max_nodes: usize) -> Options {
             max_depth: MAX_DEPTH,
             flow_nesting_limit: MAX_BRACKET_DEPTH,
         },
+        budget_scope: EnforcingPolicy::PerDocument,
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 2 * MAX_NODES },
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         legacy_octal_numbers: true,
         strict_booleans: false,
         // Otherwise a key such as `y` would be no boolean.
         no_schema: true,
+        // `tree::to_json` tells an infinite number from a text such as `5e4567`.
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         reject_unsupported_tags: true,
         with_snippet: false,
     }
@@ -140,171 +151,6 @@ fn decode_error(error: &serde_saphyr::Error) -> DecodeError {
         | serde_saphyr::Error::AliasExpansionLimitExceeded { .. }
         | serde_saphyr::Error::AliasReplayStackDepthExceeded { .. } => DecodeError::ExcessiveAliasing,
         other => DecodeError::Yaml(other.to_string()),
-    }
-}
-
-/// A decoded value, with the duplicate keys inside it.
-struct Node {
-    value: Value,
-    duplicates: Vec<StrictError>,
-}
-
-impl From<Value> for Node {
-    fn from(value: Value) -> Self {
-        Self {
-            value,
-            duplicates: Vec::new(),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
-    }
-}
-
-struct NodeVisitor;
-
-impl<'de> Visitor<'de> for NodeVisitor {
-    type Value = Node;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value that is representable as JSON")
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
-        Ok(Value::Bool(value).into())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Node, E> {
-        Ok(Value::Number(value.into()).into())
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "integers beyond 64 bits become floats")]
-    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<Node, E> {
-        match i64::try_from(value) {
-            Ok(value) => self.visit_i64(value),
-            Err(_) => number(value as f64),
-        }
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "integers beyond 64 bits become floats")]
-    fn visit_i128<E: serde::de::Error>(self, value: i128) -> Result<Node, E> {
-        number(value as f64)
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "integers beyond 64 bits become floats")]
-    fn visit_u128<E: serde::de::Error>(self, value: u128) -> Result<Node, E> {
-        number(value as f64)
-    }
-
-    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Node, E> {
-        match whole(value) {
-            Some(value) => self.visit_i64(value),
-            None => number(value),
-        }
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Node, E> {
-        Ok(Value::String(value.to_owned()).into())
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Node, E> {
-        Ok(Value::String(value).into())
-    }
-
-    fn visit_bytes<E>(self, value: &[u8]) -> Result<Node, E> {
-        Ok(Value::String(String::from_utf8_lossy(value).into_owned()).into())
-    }
-
-    fn visit_unit<E>(self) -> Result<Node, E> {
-        Ok(Value::Null.into())
-    }
-
-    fn visit_none<E>(self) -> Result<Node, E> {
-        Ok(Value::Null.into())
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
-        Node::deserialize(deserializer)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Node, A::Error> {
-        let mut list = Vec::new();
-        let mut duplicates = Vec::new();
-        while let Some(mut node) = seq.next_element::<Node>()? {
-            duplicates.append(&mut node.duplicates);
-            list.push(node.value);
-        }
-        Ok(Node {
-            value: Value::Array(list),
-            duplicates,
-        })
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
-        let mut map = Map::new();
-        let mut duplicates = Vec::new();
-        while let Some(Key(key)) = access.next_key::<Key>()? {
-            let Spanned {
-                value: mut node,
-                referenced,
-                ..
-            } = access.next_value::<Spanned<Node>>()?;
-            match map.entry(key) {
-                Entry::Vacant(vacant) => {
-                    vacant.insert(node.value);
-                }
-                Entry::Occupied(mut occupied) => {
-                    // Limits the memory that a body full of duplicate keys can use.
-                    if duplicates.len() < MAX_ERRORS {
-                        duplicates.push(StrictError::DuplicateKey {
-                            line: referenced.line(),
-                            key: excerpt::cut(occupied.key(), MAX_KEY_BYTES).into_owned(),
-                        });
-                    }
-                    occupied.insert(node.value);
-                }
-            }
-            duplicates.append(&mut node.duplicates);
-        }
-        Ok(Node {
-            value: Value::Object(map),
-            duplicates,
-        })
-    }
-}
-
-fn number<E: serde::de::Error>(value: f64) -> Result<Node, E> {
-    Number::from_f64(value)
-        .map(|number| Value::Number(number).into())
-        .ok_or_else(|| E::custom("json: unsupported value: not a finite number"))
-}
-
-/// The integer equal to a float, if it is a 64-bit integer.
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_precision_loss,
-    reason = "the range is checked, and only exact integers are converted"
-)]
-fn whole(value: f64) -> Option<i64> {
-    (value.fract() == 0.0 && value >= i64::MIN as f64 && value < i64::MAX as f64).then_some(value as i64)
-}
-
-/// A mapping key as a string.
-struct Key(String);
-
-impl<'de> Deserialize<'de> for Key {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Node::deserialize(deserializer)?.value {
-            Value::String(text) => Ok(Self(text)),
-            Value::Bool(value) => Ok(Self(value.to_string())),
-            Value::Number(number) => Ok(Self(number.to_string())),
-            Value::Null | Value::Array(_) | Value::Object(_) => Err(D::Error::custom(
-                "unsupported map key: not a string, number or boolean",
-            )),
-        }
     }
 }
 
@@ -350,6 +196,39 @@ mod tests {
         ] {
             check(&format!("a: {text}\n"), &json!({ "a": expected }));
         }
+    }
+
+    #[test]
+    fn bare_text_that_resembles_a_number_or_a_boolean_stays_text() {
+        let (digits, bits) = ("9".repeat(400), format!("0b{}", "1".repeat(65)));
+        let words = "5e4567 -5E+4567 .5e999 0x1234567890abcdef0 -0x8000000000000001 +0xffffffffffffffff nO oN yEs tRUE";
+        for text in words.split(' ').chain([&*digits, &*bits]) {
+            check(
+                &format!("\u{feff}ä: &a {text} # b\n{text}: [{text}, *a]\nc:\n  <<: {{d: {text}}}\n"),
+                &json!({"ä": text, text: [text, text], "c": {"d": text}}),
+            );
+        }
+        for (text, expected) in [
+            ("NO", json!(false)),
+            ("True", json!(true)),
+            ("Y", json!(true)),
+            ("!!bool 'true'", json!(true)),
+            ("!!bool TRUE", json!(true)),
+            ("1e30", json!(1e30)),
+            ("0xffffffffffffffff", json!(18_446_744_073_709_551_615_f64)),
+            ("18446744073709551616", json!(18_446_744_073_709_551_616_f64)),
+        ] {
+            check(&format!("a: {text}\n"), &json!({ "a": expected }));
+        }
+    }
+
+    #[test]
+    fn text_is_utf8_or_utf16() {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = "\u{feff}ä: 5e4567".encode_utf16().flat_map(to_bytes).collect();
+            assert_eq!(decode(&bytes).unwrap().value, json!({"ä": "5e4567"}));
+        }
+        decode(b"a: \xe4").unwrap_err();
     }
 
     #[test]
@@ -487,7 +366,7 @@ mod tests {
         match value {
             Value::Number(number) if number.as_i64().is_none() => {
                 let float = number.as_f64().unwrap();
-                whole(float).map_or_else(|| float.into(), Value::from)
+                tree::whole(float).map_or_else(|| float.into(), Value::from)
             }
             Value::Array(items) => items.into_iter().map(normalized).collect(),
             Value::Object(members) => members

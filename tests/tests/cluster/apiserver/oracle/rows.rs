@@ -23,6 +23,14 @@ pub(super) struct Row {
 
 const JSON: &str = "application/json";
 const NONE: &str = "";
+/// Text that resembles numbers and booleans, and that kubectl writes without quotes.
+const BARE_TEXT: &str = "apiVersion: {group}/v1alpha3
+kind: EvictionInterceptor
+metadata:
+  name: {name}
+  labels: {commit: 5e4567, 5e4567: nO, tRUE: 0x1234567890abcdef0}
+spec: {interceptorName: {name}}
+";
 
 /// An EvictionInterceptor: its type, and the rest.
 macro_rules! object {
@@ -140,6 +148,7 @@ const INTERCEPTORS: &[Row] = rows! {
     "create with system metadata": absent POST "{collection}", JSON, "", object!(r#""metadata":{"name":"{name}","uid":"x","generation":7,"creationTimestamp":"2020-01-01T00:00:00Z","selfLink":"/x"},"spec":{"interceptorName":"{name}"}"#);
     "create with version": absent POST "{collection}", JSON, "", object!(r#""metadata":{"name":"{name}","resourceVersion":"1"},"spec":{"interceptorName":"{name}"}"#);
     "create as yaml": absent POST "{collection}", "application/yaml", "", "apiVersion: {group}/v1alpha3\nkind: EvictionInterceptor\nmetadata: {name: {name}}\nspec: {interceptorName: {name}}\n";
+    "create with bare text": absent POST "{collection}", "application/yaml", "", BARE_TEXT;
     "create existing": existing POST "{collection}", JSON, "", object!(r#""metadata":{"name":"{name}"},"spec":{"interceptorName":"{name}"}"#);
     "create nothing": absent POST "{collection}", JSON, "", "";
     "create null": absent POST "{collection}", JSON, "", "null";
@@ -225,6 +234,7 @@ const INTERCEPTORS: &[Row] = rows! {
     "json patch broken": existing PATCH "{item}", JSON_PATCH, "", "[";
     "json patch absent": absent PATCH "{item}", JSON_PATCH, "", "[]";
     "apply creates": absent PATCH "{item}?fieldManager=row", APPLY_PATCH, "", object!(r#""metadata":{"name":"{name}"},"spec":{"interceptorName":"{name}"}"#);
+    "apply bare text": absent PATCH "{item}?fieldManager=row", APPLY_PATCH, "", BARE_TEXT;
     "apply changes": existing PATCH "{item}?fieldManager=row", APPLY_PATCH, "", object!(r#""metadata":{"name":"{name}"},"spec":{"interceptorName":"{name}","priority":5}"#);
     "apply without a name": existing PATCH "{item}?fieldManager=row", APPLY_PATCH, "", object!(r#""spec":{"interceptorName":"{name}","priority":5}"#);
     "apply conflicts": existing PATCH "{item}?fieldManager=row", APPLY_PATCH, "", object!(r#""metadata":{"name":"{name}","labels":{"row":"y"}},"spec":{"interceptorName":"{name}"}"#);
@@ -263,6 +273,10 @@ const INTERCEPTORS: &[Row] = rows! {
     "delete bad grace": existing DELETE "{item}?gracePeriodSeconds=x", NONE, "", "";
     "delete broken": existing DELETE "{item}", JSON, "", "{";
     "delete another kind of options": existing DELETE "{item}", JSON, "", r#"{"apiVersion":"v1","kind":"Pod"}"#;
+    "delete as Ruby's client": existing DELETE "{item}", JSON, "", r#"{"apiVersion":"meta/v1","kind":"DeleteOptions"}"#;
+    "delete with options of any version": existing DELETE "{item}", JSON, "", r#"{"apiVersion":"example.com/v7","propagationPolicy":"Orphan"}"#;
+    "delete with null options": existing DELETE "{item}", JSON, "", "null";
+    "delete collection as Ruby's client": existing DELETE "{collection}?fieldSelector=metadata.name%3D{name}", JSON, "", r#"{"apiVersion":"meta/v1","kind":"DeleteOptions"}"#;
     "delete bad dry run": existing DELETE "{item}?dryRun=Some", NONE, "", "";
     "delete collection of one": existing DELETE "{collection}?fieldSelector=metadata.name%3D{name}", NONE, "", "";
     "delete collection bad selector": absent DELETE "{collection}?labelSelector=a%3D%3D%3Db", NONE, "", "";
