@@ -2,7 +2,7 @@
 //!
 //! `kubeconfig` reads files, and `select` picks a cluster and a user from them. A [`Target`] joins the result with its
 //! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
-//! [`tls`] verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
+//! [`tls`] issues and verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
 //! [`objects`] reads and writes objects through those clients, and [`file`](mod@file) reads configuration files.
 //! [`LogLine`] keeps what a cluster responds from forging log lines, and [`flags`] parses the lists on the command lines of our servers.
 

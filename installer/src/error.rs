@@ -21,7 +21,7 @@ pub enum Error {
     System(&'static str, std::io::Error),
     /// A key or certificate could not be generated.
     #[error("cannot issue a certificate: {0}")]
-    Issue(#[from] rcgen::Error),
+    Issue(#[from] drydock_connect::tls::issue::Error),
     /// Something is missing that normally appears by itself.
     #[error("waiting for {0}")]
     Waiting(String),

@@ -5,23 +5,23 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use drydock_apiserver::request::user::MASTERS;
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, ToSpan as _};
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
-};
+use drydock_connect::tls::issue::{self, Issued, Subject, Usage};
+use jiff::{SignedDuration, Timestamp};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use x509_parser::oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER;
 
 /// The user of the client certificate.
 pub(crate) const ADMIN: &str = "drydock-standalone-admin";
 
+const AUTHORITY_NAME: &str = "drydock-standalone-ca";
+const LIFETIME: SignedDuration = SignedDuration::from_hours(365 * 24);
+/// How far `notBefore` is backdated, for clients whose clock is behind.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(24);
 /// Certificates that expire within this time are replaced.
 const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
@@ -30,30 +30,15 @@ const AUTHORITY: &str = "ca.crt";
 const SERVING: (&str, &str) = ("serving.crt", "serving.key");
 const CLIENT: (&str, &str) = ("admin.crt", "admin.key");
 
-/// A certificate with its key, both in PEM.
-#[derive(Clone)]
-pub(crate) struct Identity {
-    /// The certificate.
-    pub(crate) certificate: String,
-    /// Its private key.
-    pub(crate) key: String,
-}
-
-impl std::fmt::Debug for Identity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Identity").finish_non_exhaustive()
-    }
-}
-
 /// The certificates of a server in standalone mode.
 #[derive(Debug, Clone)]
 pub(crate) struct Certificates {
     /// The authority of both, in PEM. Clients trust it, and the server trusts client certificates that it signed.
     pub(crate) authority: String,
     /// The serving certificate, for `localhost` and the loopback addresses.
-    pub(crate) serving: Identity,
+    pub(crate) serving: Issued,
     /// The client certificate of [`ADMIN`], in group `system:masters`.
-    pub(crate) admin: Identity,
+    pub(crate) admin: Issued,
 }
 
 /// Why the certificates cannot be used.
@@ -61,7 +46,7 @@ pub(crate) struct Certificates {
 pub enum CertificateError {
     /// A certificate cannot be generated.
     #[error("a certificate could not be generated")]
-    Generate(#[from] rcgen::Error),
+    Generate(#[from] issue::Error),
     /// A file cannot be read or written.
     #[error("{} cannot be used", path.display())]
     File {
@@ -74,17 +59,15 @@ pub enum CertificateError {
 }
 
 impl Certificates {
-    /// Loads the certificates from a data directory; generates them if one is missing or about to expire. Only the owner
-    /// can read the files.
+    /// Loads the certificates from a data directory; generates them if one is missing or will not work for long. Only the
+    /// owner can read the files.
     ///
     /// # Errors
     /// [`CertificateError`].
     pub(crate) fn load_or_generate(data_dir: &Path, now: Timestamp) -> Result<Self, CertificateError> {
         let folder = data_dir.join(FOLDER);
         match Self::load(&folder)? {
-            Some(found) if found.are_valid_beyond(now.saturating_add(RENEW_BEFORE).unwrap_or(now)) => {
-                Ok(found)
-            }
+            Some(found) if found.work_beyond(now.saturating_add(RENEW_BEFORE).unwrap_or(now)) => Ok(found),
             _ => {
                 let generated = Self::generate(now)?;
                 generated.save(&folder)?;
@@ -104,7 +87,7 @@ impl Certificates {
         };
         let identity = |(certificate, key): (&str, &str)| {
             let pair = read(certificate)?.zip(read(key)?);
-            Ok::<_, CertificateError>(pair.map(|(certificate, key)| Identity { certificate, key }))
+            Ok::<_, CertificateError>(pair.map(|(certificate, key)| Issued { certificate, key }))
         };
         let found = read(AUTHORITY)?.zip(identity(SERVING)?).zip(identity(CLIENT)?);
         Ok(found.map(|((authority, serving), admin)| Self {
@@ -114,8 +97,8 @@ impl Certificates {
         }))
     }
 
-    /// Whether all expire later than `time`.
-    fn are_valid_beyond(&self, time: Timestamp) -> bool {
+    /// Whether all expire later than `time`, and name their issuer's key, without which Python rejects them.
+    fn work_beyond(&self, time: Timestamp) -> bool {
         [
             &self.authority,
             &self.serving.certificate,
@@ -125,60 +108,34 @@ impl Certificates {
         .all(|pem| {
             let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok();
             der.is_some_and(|der| {
-                x509_parser::parse_x509_certificate(&der)
-                    .is_ok_and(|(_, parsed)| parsed.validity().not_after.timestamp() > time.as_second())
+                x509_parser::parse_x509_certificate(&der).is_ok_and(|(_, parsed)| {
+                    let issuer_key = parsed.get_extension_unique(&OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER);
+                    parsed.validity().not_after.timestamp() > time.as_second()
+                        && (parsed.is_ca() || matches!(issuer_key, Ok(Some(_))))
+                })
             })
         })
     }
 
     fn generate(now: Timestamp) -> Result<Self, CertificateError> {
-        let today = now.to_zoned(TimeZone::UTC).date();
-        let valid = |params: &mut CertificateParams| {
-            let (from, to) = (today.saturating_sub(1.day()), today.saturating_add(1.year()));
-            params.not_before =
-                rcgen::date_time_ymd(from.year().into(), part(from.month()), part(from.day()));
-            params.not_after = rcgen::date_time_ymd(to.year().into(), part(to.month()), part(to.day()));
-        };
-
-        let mut params = CertificateParams::new(Vec::new())?;
-        valid(&mut params);
-        params
-            .distinguished_name
-            .push(DnType::CommonName, "drydock-standalone-ca");
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let authority = params.self_signed(&key)?.pem();
-        let issuer = Issuer::new(params, key);
-
-        let mut serving = CertificateParams::new(vec!["localhost".to_owned()])?;
-        valid(&mut serving);
-        let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-        serving.subject_alt_names.extend(loopback.map(SanType::IpAddress));
-        serving
-            .distinguished_name
-            .push(DnType::CommonName, "drydock-standalone");
-        serving.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-
-        let mut admin = CertificateParams::new(Vec::new())?;
-        valid(&mut admin);
-        admin.distinguished_name.push(DnType::CommonName, ADMIN);
-        admin.distinguished_name.push(DnType::OrganizationName, MASTERS);
-        admin.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-
-        let sign = |mut params: CertificateParams| {
-            params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-            let certificate = params.signed_by(&key, &issuer)?.pem();
-            Ok::<_, CertificateError>(Identity {
-                certificate,
-                key: key.serialize_pem(),
-            })
-        };
+        let after = |offset| now.saturating_add(offset).unwrap_or(now);
+        let validity = after(-CLOCK_SKEW)..after(LIFETIME);
+        let authority = issue::authority(AUTHORITY_NAME, &validity)?;
+        let sign = |subject| issue::leaf(&subject, &validity, AUTHORITY_NAME, &authority.key);
         Ok(Self {
-            authority,
-            serving: sign(serving)?,
-            admin: sign(admin)?,
+            serving: sign(Subject {
+                common_name: "drydock-standalone",
+                group: None,
+                hosts: ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into(),
+                usages: vec![Usage::ServerAuth],
+            })?,
+            admin: sign(Subject {
+                common_name: ADMIN,
+                group: Some(MASTERS),
+                hosts: Vec::new(),
+                usages: vec![Usage::ClientAuth],
+            })?,
+            authority: authority.certificate,
         })
     }
 
@@ -203,11 +160,6 @@ impl Certificates {
         }
         Ok(())
     }
-}
-
-/// A month or a day, which is never negative.
-fn part(number: i8) -> u8 {
-    u8::try_from(number).unwrap_or(1)
 }
 
 /// Writes a file atomically; only its owner can read it.
@@ -253,6 +205,18 @@ mod tests {
         assert_ne!(first.admin.certificate, renewed.admin.certificate);
         let again = Certificates::load_or_generate(folder.path(), at("2027-01-20T12:00:00Z")).unwrap();
         assert_eq!(again.serving.key, renewed.serving.key);
+    }
+
+    #[test]
+    fn a_certificate_that_does_not_name_its_issuers_key_is_replaced() {
+        let (folder, now) = (tempfile::tempdir().unwrap(), at("2026-01-31T12:00:00Z"));
+        let stored = Certificates {
+            serving: issue::self_signed(vec!["localhost".to_owned()]).unwrap(),
+            ..Certificates::generate(now).unwrap()
+        };
+        stored.save(&folder.path().join(FOLDER)).unwrap();
+        let loaded = Certificates::load_or_generate(folder.path(), now).unwrap();
+        assert_ne!(loaded.serving.certificate, stored.serving.certificate);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod bundle;
 mod client;
+pub mod issue;
 mod server;
 pub mod signature;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drydock_connect::serving::{self, CertificateSource, Certificates, POLL, TlsError, connection_limit};
-use drydock_connect::tls::{ClientVerifier, Rejected, handshake_error};
+use drydock_connect::tls::{ClientVerifier, Rejected, handshake_error, issue};
 use futures_util::FutureExt as _;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -59,7 +59,7 @@ pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 pub enum ListenerError {
     /// The self-signed certificate could not be created.
     #[error("cannot create a self-signed certificate")]
-    SelfSigned(#[source] rcgen::Error),
+    SelfSigned(#[source] issue::Error),
     /// The TLS library supports none of its own default protocol versions.
     #[error("cannot set up TLS")]
     Protocols(#[source] rustls::Error),
@@ -328,11 +328,8 @@ fn self_signed(address: SocketAddr) -> Result<CertificateSource, ListenerError> 
         "drydock-controller".to_owned(),
         address.ip().to_string(),
     ];
-    let certified = rcgen::generate_simple_self_signed(names).map_err(ListenerError::SelfSigned)?;
-    Ok(CertificateSource::Pem {
-        certificate: certified.cert.pem(),
-        key: certified.signing_key.serialize_pem(),
-    })
+    let issue::Issued { certificate, key } = issue::self_signed(names).map_err(ListenerError::SelfSigned)?;
+    Ok(CertificateSource::Pem { certificate, key })
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The trust domains: which certificates each CA signs, and who trusts it.
 
+use drydock_connect::tls::issue::Subject;
+use drydock_connect::tls::issue::Usage::{ClientAuth, ServerAuth};
 use drydock_drain::stand_in;
 use jiff::SignedDuration;
-use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 
-use super::x509::Subject;
 use crate::args::{MAX_LIFETIME, Mode, RunFlags};
 use crate::{CONTROLLER, SERVER};
 
@@ -55,7 +55,8 @@ impl Domain {
             let services = std::iter::once(service).chain(alias);
             let subject = Subject {
                 common_name: service,
-                dns_names: services
+                group: None,
+                hosts: services
                     .map(|service| format!("{service}.{namespace}.svc"))
                     .collect(),
                 usages: vec![ServerAuth],
@@ -87,15 +88,17 @@ impl Domain {
         if flags.etcd_members > 0 && flags.certificates == Mode::SelfManaged {
             let members = Subject {
                 common_name: "drydock-etcd",
+                group: None,
                 // etcd matches a peer's wildcard only against reverse DNS, which includes the cluster domain.
-                dns_names: (0..flags.etcd_members)
+                hosts: (0..flags.etcd_members)
                     .map(|member| format!("drydock-etcd-{member}.drydock-etcd.{namespace}.svc"))
                     .collect(),
                 usages: vec![ServerAuth, ClientAuth],
             };
             let client = Subject {
                 common_name: SERVER,
-                dns_names: Vec::new(),
+                group: None,
+                hosts: Vec::new(),
                 usages: vec![ClientAuth],
             };
             domains.push(Self {

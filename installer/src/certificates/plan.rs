@@ -156,7 +156,7 @@ pub(super) fn plan(domain: &Domain, state: &State, unchanged_for: Duration, now:
             if certificate.is_signed_by(&signer.certificate) {
                 !certificate.lasts(now, SignedDuration::ZERO)
                     || certificate.is_due(now, domain.lifetime)
-                    || certificate.dns_names != subject.dns_names
+                    || certificate.dns_names != subject.hosts
             } else {
                 // Clients may trust only its CA, so it stays for as long as it can.
                 is_propagated || !certificate.lasts(now, delay)

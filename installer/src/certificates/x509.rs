@@ -1,11 +1,10 @@
 //! Reads and issues certificates. What cannot be read counts as absent. No type with a key implements `Debug`.
 
+use std::ops::Range;
+
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use drydock_connect::tls::issue::{self, Issued, Subject};
 use jiff::{SignedDuration, Timestamp};
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
-};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -15,13 +14,6 @@ use crate::INSTALLER;
 
 /// How far `notBefore` is backdated, for clients whose clock is behind.
 pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
-
-/// What a certificate is issued for.
-pub(super) struct Subject {
-    pub(super) common_name: &'static str,
-    pub(super) dns_names: Vec<String>,
-    pub(super) usages: Vec<ExtendedKeyUsagePurpose>,
-}
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Certificate {
@@ -121,13 +113,9 @@ impl Credential {
         })
     }
 
-    pub(super) fn new_ca(now: Timestamp, lifetime: SignedDuration) -> Result<Self, rcgen::Error> {
-        let mut params = named(&format!("{INSTALLER}-{:016x}", fastrand::u64(..)));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        set_validity(&mut params, now, lifetime);
-        let key = new_key()?;
-        Self::issued(&params.self_signed(&key)?, &key)
+    pub(super) fn new_ca(now: Timestamp, lifetime: SignedDuration) -> Result<Self, issue::Error> {
+        let name = format!("{INSTALLER}-{:016x}", fastrand::u64(..));
+        Self::issued(&issue::authority(&name, &validity(now, lifetime))?)
     }
 
     /// Issues a certificate with a new key. It does not outlive this CA.
@@ -136,42 +124,23 @@ impl Credential {
         subject: &Subject,
         now: Timestamp,
         lifetime: SignedDuration,
-    ) -> Result<Self, rcgen::Error> {
-        let mut params = named(subject.common_name);
-        params.subject_alt_names = CertificateParams::new(subject.dns_names.clone())?.subject_alt_names;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages.clone_from(&subject.usages);
-        params.use_authority_key_identifier_extension = true;
-        set_validity(
-            &mut params,
-            now,
-            lifetime.min(self.certificate.not_after.duration_since(now)),
-        );
-        let issuer = Issuer::new(named(&self.certificate.issuer), KeyPair::from_pem(&self.key)?);
-        let key = new_key()?;
-        Self::issued(&params.signed_by(&key, &issuer)?, &key)
+    ) -> Result<Self, issue::Error> {
+        let validity = validity(now, lifetime.min(self.certificate.not_after.duration_since(now)));
+        Self::issued(&issue::leaf(
+            subject,
+            &validity,
+            &self.certificate.issuer,
+            &self.key,
+        )?)
     }
 
-    fn issued(certificate: &rcgen::Certificate, key: &KeyPair) -> Result<Self, rcgen::Error> {
-        Self::parse(certificate.pem().as_bytes(), key.serialize_pem().as_bytes())
-            .ok_or(rcgen::Error::CouldNotParseCertificate)
+    fn issued(issued: &Issued) -> Result<Self, issue::Error> {
+        Self::parse(issued.certificate.as_bytes(), issued.key.as_bytes())
+            .ok_or(issue::Error::CouldNotParseCertificate)
     }
 }
 
-/// [`Certificate::is_signed_by`] verifies only this algorithm, and rcgen's default is another.
-fn new_key() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-}
-
-fn named(common_name: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
-    params
-}
-
-fn set_validity(params: &mut CertificateParams, now: Timestamp, lifetime: SignedDuration) {
-    let now = rcgen::date_time_ymd(1970, 1, 1) + now.as_duration().unsigned_abs();
-    params.not_before = now - CLOCK_SKEW.unsigned_abs();
-    params.not_after = now + lifetime.unsigned_abs();
+fn validity(now: Timestamp, lifetime: SignedDuration) -> Range<Timestamp> {
+    let after = |offset| now.saturating_add(offset).unwrap_or(now);
+    after(-CLOCK_SKEW)..after(lifetime)
 }

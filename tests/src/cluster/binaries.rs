@@ -3,6 +3,7 @@
 //! `tests/cluster/build.sh` builds those of the control plane once per machine; cargo builds the project's own for each
 //! suite, so that no test runs against an old server.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -26,8 +27,7 @@ impl Binaries {
     /// The build failed: Go is missing, a module cannot be fetched, or the release is not known. The script's message
     /// is on standard error.
     pub async fn build(kubernetes_version: &str) -> Result<Self> {
-        let script = repository().join("tests/cluster/build.sh");
-        let folder = built_by(&script, &[kubernetes_version])
+        let folder = built("tests/cluster/build.sh", &[kubernetes_version])
             .await
             .with_context(|| format!("build the control plane of Kubernetes {kubernetes_version}"))?;
         Ok(Self { folder })
@@ -62,8 +62,9 @@ impl Binaries {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub(super) async fn etcd_folder() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    built_by(&script, &["etcd"]).await.context("build etcd")
+    built("tests/cluster/build.sh", &["etcd"])
+        .await
+        .context("build etcd")
 }
 
 /// The aggregated server in Go, built if this machine has none.
@@ -71,8 +72,7 @@ pub(super) async fn etcd_folder() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub(super) async fn sample_apiserver() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    let folder = built_by(&script, &["sample-apiserver"])
+    let folder = built("tests/cluster/build.sh", &["sample-apiserver"])
         .await
         .context("build sample-apiserver")?;
     Ok(folder.join("sample-apiserver"))
@@ -83,8 +83,7 @@ pub(super) async fn sample_apiserver() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn kubectl(kubernetes_version: &str) -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    let folder = built_by(&script, &["kubectl", kubernetes_version])
+    let folder = built("tests/cluster/build.sh", &["kubectl", kubernetes_version])
         .await
         .with_context(|| format!("build kubectl {kubernetes_version}"))?;
     Ok(folder.join("kubectl"))
@@ -95,8 +94,9 @@ pub async fn kubectl(kubernetes_version: &str) -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn helm() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    let folder = built_by(&script, &["helm"]).await.context("build Helm")?;
+    let folder = built("tests/cluster/build.sh", &["helm"])
+        .await
+        .context("build Helm")?;
     Ok(folder.join("helm"))
 }
 
@@ -105,8 +105,7 @@ pub async fn helm() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn descheduler() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    let folder = built_by(&script, &["descheduler"])
+    let folder = built("tests/cluster/build.sh", &["descheduler"])
         .await
         .context("build the descheduler")?;
     Ok(folder.join("descheduler"))
@@ -117,8 +116,9 @@ pub async fn descheduler() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn karpenter() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    built_by(&script, &["karpenter"]).await.context("build Karpenter")
+    built("tests/cluster/build.sh", &["karpenter"])
+        .await
+        .context("build Karpenter")
 }
 
 /// The folder with the `updater` of the Vertical Pod Autoscaler and its `crds`, built if this machine has none.
@@ -126,8 +126,9 @@ pub async fn karpenter() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn vpa() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    built_by(&script, &["vpa"]).await.context("build VPA")
+    built("tests/cluster/build.sh", &["vpa"])
+        .await
+        .context("build VPA")
 }
 
 /// The folder of `prometheus` and `promtool`, built if this machine has none.
@@ -135,8 +136,7 @@ pub async fn vpa() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn prometheus() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    built_by(&script, &["prometheus"])
+    built("tests/cluster/build.sh", &["prometheus"])
         .await
         .context("build Prometheus")
 }
@@ -146,7 +146,7 @@ pub async fn prometheus() -> Result<PathBuf> {
 /// # Errors
 /// The build failed; the script's message is on standard error.
 pub async fn any_prometheus() -> Result<PathBuf> {
-    let folder = match built_by(&repository().join(".ci/prebuilt.sh"), &["prometheus", "2.34.0"]).await {
+    let folder = match built(".ci/prebuilt.sh", &["prometheus", "2.34.0"]).await {
         Ok(folder) => folder,
         Err(_) => prometheus().await?,
     };
@@ -158,8 +158,7 @@ pub async fn any_prometheus() -> Result<PathBuf> {
 /// # Errors
 /// The build fails.
 pub async fn argo_rollouts() -> Result<PathBuf> {
-    let script = repository().join("tests/cluster/build.sh");
-    built_by(&script, &["argo-rollouts"])
+    built("tests/cluster/build.sh", &["argo-rollouts"])
         .await
         .context("build Argo Rollouts")
 }
@@ -210,9 +209,13 @@ async fn build_own() -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// Runs a build script of the repository, which prints the folder of its results.
-async fn built_by(script: &Path, arguments: &[&str]) -> Result<PathBuf> {
-    let output = Command::new(script)
+/// Runs a script of the repository that builds or installs something once per machine, and returns the path that it prints.
+///
+/// # Errors
+/// The script fails; its message is on standard error.
+pub async fn built(script: impl AsRef<Path>, arguments: &[impl AsRef<OsStr>]) -> Result<PathBuf> {
+    let script = repository().join(script);
+    let output = Command::new(&script)
         .args(arguments)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())

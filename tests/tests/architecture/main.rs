@@ -42,7 +42,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "standalone",
-        &["client", "proto", "machinery", "storage", "apiserver"],
+        &["client", "proto", "machinery", "storage", "connect", "apiserver"],
     ),
     ("apiserver/cmd", &["apiserver", "standalone"]),
     ("controller", &["client", "machinery", "drain", "connect"]),

@@ -11,6 +11,7 @@ mod full;
 mod invalid;
 mod large;
 mod probes;
+mod python;
 mod released;
 mod restart;
 mod selectors;
