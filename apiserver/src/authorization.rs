@@ -81,6 +81,18 @@ impl Authorizer {
         decided.map(|(decision, _)| decision)
     }
 
+    /// Like [`Self::decide`], for a review whose empty name stands for all objects. That review alone proves too little, because a
+    /// role with `resourceNames: [""]` allows it, and no real object.
+    pub(crate) async fn decide_for_all_objects(
+        &self,
+        review: &AccessReview,
+    ) -> Result<Decision, Arc<HostError>> {
+        match self.decide(review).await? {
+            Decision::Allow => self.decide(&self.reviews.of_all_names(review)).await,
+            forbidden @ Decision::Forbid(_) => Ok(forbidden),
+        }
+    }
+
     /// Like [`Self::decide`], but also returns the authorizer's reason, even if the request is allowed. `earlier` says who has
     /// already authorized the same user, verb and object.
     ///

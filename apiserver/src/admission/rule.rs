@@ -18,6 +18,9 @@ use crate::registry::caller::Caller;
 pub(super) const WILDCARD_NOTE: &str = "a role with resources [\"*\"] in coordination.k8s.io counts for Drydock's kinds \
     only together with this permission";
 
+/// A resource that does not exist.
+const WILDCARD_RESOURCE: &str = "drydock-wildcard-check";
+
 /// A rule that may reject a write.
 pub(super) trait AdmissionRule: Send + Sync {
     /// Allows or rejects the write. The write is rejected if the decision cannot be made.
@@ -67,7 +70,7 @@ impl<'a> Permission<'a> {
         Self {
             group: GROUP,
             version: "v1alpha3",
-            ..Self::core(verb, "drydock-wildcard-check", namespace)
+            ..Self::core(verb, WILDCARD_RESOURCE, namespace)
         }
     }
 
@@ -82,6 +85,12 @@ impl<'a> Permission<'a> {
     /// The same verb on one object.
     pub(super) const fn on_object(self, name: &'a str) -> Self {
         Self { name, ..self }
+    }
+
+    /// Whether the permission must hold for every name. A list and a create have no name, and a wildcard is suspect for any name.
+    fn is_for_all_names(self) -> bool {
+        let has_no_name = self.verb == "list" || (self.verb == "create" && !self.resource.contains('/'));
+        self.name.is_empty() && !has_no_name && !self.resource.starts_with(WILDCARD_RESOURCE)
     }
 
     /// The 403 for a user who lacks this permission, worded [as in kube-apiserver][errors]. `about` says what needs the
@@ -170,7 +179,12 @@ impl PermissionChecker {
                 ..ResourceAttributes::default()
             }),
         };
-        self.authorizer.decide(&review).await.map_err(|error| {
+        let decided = if right.is_for_all_names() {
+            self.authorizer.decide_for_all_objects(&review).await
+        } else {
+            self.authorizer.decide(&review).await
+        };
+        decided.map_err(|error| {
             let failure = ApiError::internal(format_args!(
                 "the permission to {} {} could not be reviewed",
                 right.verb, right.resource

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::*;
-use crate::host::reviews::{ReviewTtls, Reviews};
+use crate::host::reviews::{ANY_NAME_PREFIX, ReviewTtls, Reviews};
 use crate::host::{AccessVerdict, AuthenticationConfig, HostError, HostEvent, NodeMetadata, TokenVerdict};
 use crate::metrics::{Metrics, ServedResource};
 use crate::registry::admission::{Operation, Options};
@@ -23,6 +23,8 @@ use crate::request::{AuditLevel, AuditRecord, UserInfo, Warnings};
 #[derive(Default)]
 struct Cluster {
     allowed: Vec<&'static str>,
+    /// Whether an empty name in `allowed` stands only for itself, as in `resourceNames: [""]`.
+    lists_empty_name: bool,
     is_down: bool,
     is_overloaded: bool,
     nodes: Vec<(&'static str, Vec<&'static str>)>,
@@ -66,7 +68,10 @@ impl Host for Cluster {
                 "{verb}{}/{}/{}",
                 resource.resource, resource.namespace, resource.name
             );
-            self.reviewed.lock().unwrap().push(reviewed.clone());
+            // A review of all names only confirms the one without a name before it.
+            if !resource.name.starts_with(ANY_NAME_PREFIX) {
+                self.reviewed.lock().unwrap().push(reviewed.clone());
+            }
             if self.is_down {
                 return Err(HostError::Timeout);
             }
@@ -75,7 +80,9 @@ impl Host for Cluster {
             }
             let all = reviewed.strip_suffix(&resource.name).unwrap();
             Ok(
-                if self.allowed.contains(&reviewed.as_str()) || self.allowed.contains(&all) {
+                if self.allowed.contains(&reviewed.as_str())
+                    || (self.allowed.contains(&all) && !self.lists_empty_name)
+                {
                     AccessVerdict::Allowed(String::new())
                 } else {
                     AccessVerdict::NoOpinion(String::new())
@@ -428,6 +435,11 @@ async fn a_maintenance_of_nodes_by_label_requires_the_right_for_all_nodes() {
         let (outcome, reviewed) = write.outcome(nodes(&["maintain nodes//a", "nodes//b"])).await;
         assert_eq!(outcome, Err((403, general.clone())));
         assert_eq!(reviewed, all, "no review tells which nodes match");
+        let of_empty_name = Cluster {
+            lists_empty_name: true,
+            ..nodes(&["maintain nodes//", "nodes//"])
+        };
+        assert_eq!(write.outcome(of_empty_name).await.0, Err((403, general.clone())));
         let down = Cluster {
             is_down: true,
             ..nodes(&["nodes//"])

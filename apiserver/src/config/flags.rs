@@ -215,9 +215,8 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     authorization_webhook_cache_unauthorized_ttl: GoDuration,
-    /// For these users, a permission for a whole resource counts for each of its objects, which saves one access review
-    /// per object. Warning: an authorizer that denies access to single objects by name (RBAC cannot) does not restrict
-    /// these users.
+    /// For these users, one access review covers all objects of a resource even if kube-apiserver has a webhook authorizer.
+    /// Warning: a webhook that denies access to single objects by name does not restrict these users.
     #[arg(
         long,
         env = "DRYDOCK_AUTHORIZATION_BULK_USERS",
@@ -225,8 +224,8 @@ pub struct ServerFlags {
         default_value = "system:serviceaccount:drydock-system:drydock-controller"
     )]
     authorization_bulk_users: Vec<List<String>>,
-    /// Run an access review for each object by name, for all users. The server then ignores --authorization-bulk-users,
-    /// and does not assume that the front proxy has authorized the name in a request.
+    /// Run an access review for each object by name, for all users, even if kube-apiserver has no webhook authorizer. The server
+    /// then ignores --authorization-bulk-users, and does not assume that the front proxy has authorized the name in a request.
     #[arg(long, env = "DRYDOCK_AUTHORIZATION_REVIEW_EVERY_NAME", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authorization_review_every_name: bool,
     /// Names under k8s.io and kubernetes.io that requesters and interceptors may have in addition to the built-in ones.

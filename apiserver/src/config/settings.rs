@@ -47,10 +47,9 @@ pub struct ServerConfig {
     pub limits: InFlightLimits,
     /// How long the results of token reviews and access reviews are cached.
     pub review_ttls: ReviewTtls,
-    /// Users whose permission for a whole resource counts for each of its objects, which saves one access review per object.
+    /// Users for whom one access review covers all objects of a resource, even if kube-apiserver has a webhook authorizer.
     pub bulk_users: Vec<String>,
-    /// Whether to run an access review for each object by name, even for `bulk_users` and for requests that kube-apiserver
-    /// proxied.
+    /// Whether no access review may ever cover more than the object that it names.
     pub review_every_name: bool,
     /// Requester and interceptor names under `k8s.io` or `kubernetes.io` that are allowed in addition to the built-in ones.
     pub allowed_reserved_names: Vec<String>,

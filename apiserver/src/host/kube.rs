@@ -42,7 +42,7 @@ use self::{
     event::kube_event,
     mapping::DiscoveryCache,
     mirror::{ClusterObjectCache, MirroredNamespace, mirror, mirrored_namespace, mirrored_node, watch_all},
-    review::{access_verdict, post_review, subject_access_review, token_verdict},
+    review::{access_verdict, are_rules_complete, post_review, subject_access_review, token_verdict},
     settings::AuthenticationSettings,
 };
 use super::{
@@ -244,6 +244,19 @@ impl Host for KubeHost {
             )
             .await?;
             access_verdict(reviewed)
+        }
+        .boxed()
+    }
+
+    fn has_complete_rules(&self) -> BoxFuture<'_, Result<bool, HostError>> {
+        async move {
+            // kube-apiserver demands a namespace, but any will do. The role `system:basic-user` permits this review.
+            let review = json!({
+                "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview",
+                "spec": {"namespace": "kube-system"},
+            });
+            let path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews?timeout=10s";
+            are_rules_complete(post_review(&self.authorization_client, path, &review, |_, _| ()).await?)
         }
         .boxed()
     }

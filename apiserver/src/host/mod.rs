@@ -293,6 +293,11 @@ pub trait Host: Send + Sync + 'static {
         review: &'a AccessReview,
     ) -> BoxFuture<'a, Result<AccessVerdict, HostError>>;
 
+    /// Whether the host can list all that its authorizers allow this server. If it can, it has no webhook authorizer.
+    fn has_complete_rules(&self) -> BoxFuture<'_, Result<bool, HostError>> {
+        std::future::ready(Ok(false)).boxed()
+    }
+
     /// Looks up the state of a namespace. Must also find a namespace that was created so recently that a cache would miss it.
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Namespace, HostError>>;
 

@@ -3,12 +3,14 @@
 //! Results are cached for 10 s by default. Errors, rejected tokens and access reviews with very long attributes are not cached.
 //! Identical concurrent reviews share one call, which continues if a caller is canceled.
 //!
-//! The access review for one object normally includes the object's name. For [bulk users](Reviews::with_bulk_users) and [proxied
-//! requests](Reviews::access_of_proxied), a review without the name, which asks about all objects, may be tried first.
+//! One cached *review of all names* can replace the access reviews of many objects. It names an object that no role lists, so
+//! only a permission for all objects allows it. It is tried first if kube-apiserver has no webhook authorizer ([`authorizers`]),
+//! and always for [bulk users](Reviews::with_bulk_users) and [proxied requests](Reviews::access_of_proxied).
 //!
 //! Cache keys are HMACs of the token or review, so a key has the same size however many groups or extras the user has. [`pools`]
 //! limits the calls to kube-apiserver.
 
+mod authorizers;
 mod pools;
 
 use std::{
@@ -26,7 +28,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use self::pools::ReviewPool;
+use self::{authorizers::Authorizers, pools::ReviewPool};
 use super::{AccessReview, AccessVerdict, Attributes, Host, HostError, TokenVerdict};
 use crate::telemetry::spans::with_trace_context;
 
@@ -42,6 +44,11 @@ const UNCACHED_BYTES: usize = 10_000;
 ///
 /// `create` is listed because its review can have a name too, such as when a server-side apply creates the object.
 const VERBS: [&str; 6] = ["create", "get", "update", "patch", "delete", "coordinate"];
+/// How the reason begins if RBAC has allowed a request:
+/// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/plugin/pkg/auth/authorizer/rbac/rbac.go>.
+const RBAC_REASON: &str = "RBAC: allowed by";
+/// How the name in a review of all names begins, for those who read audit logs.
+pub(crate) const ANY_NAME_PREFIX: &str = "drydock-any-name-";
 
 /// How long reviews are cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +90,9 @@ pub struct Reviews {
     access: Arc<ReviewCache<Digest, AccessVerdict>>,
     bulk_users: Vec<String>,
     every_name: bool,
+    /// The name in a review of all names. It is random, and not empty, because `resourceNames` can list the empty name too.
+    any_name: String,
+    authorizers: Arc<Authorizers>,
     token_pool: Arc<ReviewPool>,
     user_pool: Arc<ReviewPool>,
     anonymous_pool: Arc<ReviewPool>,
@@ -92,10 +102,14 @@ impl Reviews {
     /// Creates empty caches for the reviews that `host` answers.
     ///
     /// # Errors
-    /// The operating system provided no random bytes for the HMAC key.
+    /// The operating system provided no random bytes.
     pub fn new(host: Arc<dyn Host>, ttls: ReviewTtls) -> Result<Self, aws_lc_rs::error::Unspecified> {
         let random = aws_lc_rs::rand::SystemRandom::new();
+        let mut suffix = [0; 16];
+        aws_lc_rs::rand::fill(&mut suffix)?;
         Ok(Self {
+            any_name: format!("{ANY_NAME_PREFIX}{:032x}", u128::from_le_bytes(suffix)),
+            authorizers: Authorizers::new(Arc::clone(&host), ttls.authorized),
             host,
             ttls,
             key: hmac::Key::generate(hmac::HMAC_SHA256, &random)?,
@@ -115,7 +129,8 @@ impl Reviews {
         &self.host
     }
 
-    /// Sets the *bulk users*, for whom a permission on all objects of a resource replaces a review of each object by name.
+    /// Sets the *bulk users*, for whom a review of all names replaces a review by name even if kube-apiserver has a webhook
+    /// authorizer.
     ///
     /// One cached review per verb then covers all objects of the resource in a namespace, which saves many reviews during a
     /// drain. The cost is that if such a user has the permission on all objects, this server ignores an authorizer's denial for
@@ -125,7 +140,7 @@ impl Reviews {
         Self { bulk_users, ..self }
     }
 
-    /// If `every_name` is true, a review that names an object is sent with that name, even for bulk users and proxied requests.
+    /// If `every_name` is true, a review that names an object is always sent with that name.
     #[must_use]
     pub fn reviewing_every_name(self, every_name: bool) -> Self {
         Self { every_name, ..self }
@@ -195,18 +210,31 @@ impl Reviews {
     async fn access_of(
         &self,
         review: &AccessReview,
-        all_names_suffice: bool,
+        ignores_webhooks: bool,
     ) -> (Result<AccessVerdict, Arc<HostError>>, ReviewSource) {
-        if all_names_suffice
-            && !self.every_name
-            && let Some(all) = for_all_objects(review)
+        if !self.every_name
+            && is_about_one_object(review)
+            && (ignores_webhooks || self.authorizers.are_built_in())
         {
-            let (verdict, source) = self.access_exactly(&all).await;
-            if matches!(verdict, Ok(AccessVerdict::Allowed(_))) {
+            let (verdict, source) = self.access_exactly(&self.of_all_names(review)).await;
+            // What is known about the authorizers may have expired during the review. And the verdict may come from a webhook
+            // that was just added or removed, whose permission for one name says nothing about another.
+            if let Ok(AccessVerdict::Allowed(reason)) = &verdict
+                && (ignores_webhooks || (reason.starts_with(RBAC_REASON) && self.authorizers.are_built_in()))
+            {
                 return (verdict, source);
             }
         }
         self.access_exactly(review).await
+    }
+
+    /// The same review for an object that no role lists.
+    pub(crate) fn of_all_names(&self, review: &AccessReview) -> AccessReview {
+        let mut review = review.clone();
+        if let Attributes::Resource(attributes) = &mut review.attributes {
+            attributes.name.clone_from(&self.any_name);
+        }
+        review
     }
 
     async fn access_exactly(
@@ -237,21 +265,9 @@ impl Reviews {
     }
 }
 
-/// The same review without the object's name, which asks about all objects in the same namespace. `None` if the review names no
-/// object, or its verb is not in [`VERBS`].
-fn for_all_objects(review: &AccessReview) -> Option<AccessReview> {
-    let Attributes::Resource(attributes) = &review.attributes else {
-        return None;
-    };
-    if attributes.name.is_empty() || !VERBS.contains(&attributes.verb.as_str()) {
-        return None;
-    }
-    let mut all = attributes.clone();
-    all.name.clear();
-    Some(AccessReview {
-        user: review.user.clone(),
-        attributes: Attributes::Resource(all),
-    })
+/// Whether the review names an object, and has one of the [`VERBS`].
+fn is_about_one_object(review: &AccessReview) -> bool {
+    matches!(&review.attributes, Attributes::Resource(r) if !r.name.is_empty() && VERBS.contains(&r.verb.as_str()))
 }
 
 /// An HMAC-SHA256, used as a cache key.
@@ -446,6 +462,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    mod authorizers;
+
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
@@ -549,7 +567,7 @@ mod tests {
     async fn reviewing_every_name_covers_bulk_users_and_proxied_requests() {
         let host = FakeHost::new(AuthenticationConfig::default());
         host.decide_by(|review| match &review.attributes {
-            Attributes::Resource(resource) if resource.name.is_empty() => {
+            Attributes::Resource(resource) if resource.name != "protected" => {
                 Ok(AccessVerdict::Allowed(String::new()))
             }
             _ => Ok(AccessVerdict::Denied(String::new())),

@@ -59,8 +59,8 @@ pub struct Options {
     pub folder: Option<PathBuf>,
     /// When its processes end.
     pub lifetime: Lifetime,
-    /// The authorizers of kube-apiserver, in order.
-    pub authorization_mode: &'static str,
+    /// A file with the authorizers of kube-apiserver; `None` is Node and RBAC.
+    pub authorization_config: Option<PathBuf>,
     /// More flags for kube-apiserver, such as feature gates.
     pub apiserver_flags: Vec<String>,
     /// Whether our servers compare cache and store every few seconds and exit on a difference: for suites, not for
@@ -86,7 +86,7 @@ impl Default for Options {
             kubernetes_version,
             folder: None,
             lifetime: Lifetime::WithParent,
-            authorization_mode: "Node,RBAC",
+            authorization_config: None,
             apiserver_flags: Vec::new(),
             frequent_cache_checks: true,
             etcd_fsync: false,
@@ -498,7 +498,10 @@ impl ControlPlane {
             // Loopback addresses are not valid endpoints of the `kubernetes` Service.
             .arg(flag("endpoint-reconciler-type", "none"))
             .arg(flag("service-cluster-ip-range", "10.96.0.0/16"))
-            .arg(flag("authorization-mode", self.options.authorization_mode))
+            .arg(match &self.options.authorization_config {
+                Some(file) => flag("authorization-config", file.display()),
+                None => flag("authorization-mode", "Node,RBAC"),
+            })
             .arg(flag("allow-privileged", true))
             .arg(flag("client-ca-file", self.file("cluster-ca.crt")))
             .arg(flag("tls-cert-file", self.file("serving.crt")))

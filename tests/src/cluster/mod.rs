@@ -3,6 +3,7 @@
 //! The binaries are built from Go modules by `tests/cluster/build.sh`, once per machine.
 
 mod audit_policy;
+mod authorizer;
 mod balancer;
 mod binaries;
 mod chart_defaults;
@@ -25,9 +26,10 @@ mod server;
 mod webhooks;
 
 pub use self::audit_policy::{AUDITED_GROUP, AUDITED_RULES};
+pub use self::authorizer::{WebhookAuthorizer, WebhookPosition};
 pub use self::balancer::balance;
 pub use self::binaries::{
-    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, descheduler, helm, karpenter,
+    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, built, descheduler, helm, karpenter,
     kubectl, own as own_binaries, prometheus, vpa,
 };
 pub use self::chart_defaults::ChartDefaults;

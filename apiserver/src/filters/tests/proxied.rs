@@ -1,6 +1,6 @@
 //! Tests the access reviews of requests that the front proxy (kube-apiserver) forwards.
 //!
-//! For such a request, one cached review without an object name (a *review of all names*) can replace a review for each object.
+//! For such a request, one cached review with a random name (a *review of all names*) can replace a review for each object.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -61,7 +61,7 @@ async fn the_name_decides_if_the_review_of_all_names_fails_or_denies() {
     let cluster = Cluster::new();
     cluster.allow_names(|_| None);
     assert_eq!(cluster.proxied(PATH).await, 500);
-    cluster.allow_names(|name| (!name.is_empty()).then_some(name == "x1"));
+    cluster.allow_names(|name| name.starts_with('x').then_some(name == "x1"));
     assert_eq!(cluster.proxied(&format!("{PATH}1")).await, 200);
     assert_eq!(cluster.proxied(&format!("{PATH}2")).await, 403);
     cluster.allow_names(|name| Some(name == "x3"));

@@ -1,4 +1,4 @@
-//! Sends a `TokenReview` or `SubjectAccessReview` to kube-apiserver, with retries, and interprets the returned status.
+//! Sends a `TokenReview`, `SubjectAccessReview` or `SelfSubjectRulesReview` to kube-apiserver, with retries, and interprets the returned status.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -102,6 +102,14 @@ struct AccessStatus {
     reason: String,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct RulesStatus {
+    incomplete: bool,
+    #[serde(default)]
+    evaluation_error: String,
+}
+
 fn status<T: for<'de> Deserialize<'de>>(mut review: Value) -> Result<T, HostError> {
     let status = review.get_mut("status").map_or_default(Value::take);
     serde_json::from_value(status).map_err(|error| HostError::Unreachable(Arc::new(error)))
@@ -136,6 +144,11 @@ pub(super) fn access_verdict(review: Value) -> Result<AccessVerdict, HostError> 
         (false, true) => AccessVerdict::Allowed(status.reason),
         (false, false) => AccessVerdict::NoOpinion(status.reason),
     })
+}
+
+pub(super) fn are_rules_complete(review: Value) -> Result<bool, HostError> {
+    let status: RulesStatus = status(review)?;
+    Ok(!status.incomplete && status.evaluation_error.is_empty())
 }
 
 /// Builds a `SubjectAccessReview` as JSON, without its empty fields.
@@ -291,6 +304,18 @@ mod tests {
             ),
         ] {
             assert_eq!(access_verdict(json!({ "status": status })).unwrap(), verdict);
+        }
+    }
+
+    #[test]
+    fn rules_are_complete_only_if_the_status_says_so_without_an_error() {
+        for (status, expected) in [
+            (json!({"incomplete": false}), Some(true)),
+            (json!({"incomplete": true}), Some(false)),
+            (json!({"incomplete": false, "evaluationError": "e"}), Some(false)),
+            (json!({}), None),
+        ] {
+            assert_eq!(are_rules_complete(json!({ "status": status })).ok(), expected);
         }
     }
 

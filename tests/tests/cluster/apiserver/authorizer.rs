@@ -1,38 +1,29 @@
-//! A webhook authorizer that denies single names, which RBAC cannot: what it denies stays denied on every route.
+//! A webhook authorizer that denies single names, which RBAC cannot: what it denies stays denied on every route. Without such
+//! a webhook, one review covers all names.
 
-use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use drydock_tests::calls::{APPLY_PATCH, Caller, MERGE_PATCH};
 use drydock_tests::clients::{Protocol, eventually};
-use drydock_tests::cluster::{Options, Part};
-use drydock_tests::lock;
-use http::{Request, Response};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use drydock_tests::cluster::{Options, Part, WebhookAuthorizer, WebhookPosition};
+use drydock_tests::objects::{ROOT, idle_maintenance};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 use crate::apiserver::security::person;
 use crate::fixture::{Cluster, TIMEOUT, eviction_request, requests_of, uid};
 
 const NAMESPACE: &str = "default";
-const REASON: &str = "the webhook protects it";
+/// Reviews are cached for 10 s, which unit tests check exactly.
+const REVIEWS_EXPIRE: Duration = Duration::from_secs(12);
 /// The numbers of requests. Each has the pod `pod-NUMBER`.
 const ALLOWED: u64 = 1;
 const DENIED: u64 = 2;
 const OF_DENIED_POD: u64 = 3;
 const NOT_CREATABLE: u64 = 4;
 const NEVER_READ: u64 = 5;
-
-/// The names in the reviews that the webhook got.
-type Reviewed = Arc<Mutex<Vec<String>>>;
 
 fn name(number: u64) -> String {
     uid(0xa07e, number)
@@ -46,46 +37,22 @@ fn request(number: u64) -> Value {
     eviction_request(NAMESPACE, &format!("pod-{number}"), &name(number))
 }
 
-async fn authorize(request: Request<Incoming>, reviewed: Reviewed) -> Result<Response<Full<Bytes>>> {
-    let mut review: Value = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
-    let attributes = &review["spec"]["resourceAttributes"];
-    let object = attributes["name"].as_str().unwrap_or_default().to_owned();
-    let denied = object == name(DENIED)
+fn is_protected(attributes: &Value) -> bool {
+    let object = attributes["name"].as_str().unwrap_or_default();
+    object == name(DENIED)
         || object == format!("pod-{OF_DENIED_POD}")
-        || (object == name(NOT_CREATABLE) && attributes["verb"] == "create");
-    lock(&reviewed).push(object);
-    review["status"] = json!({"allowed": false, "denied": denied, "reason": denied.then_some(REASON)});
-    let response = Response::builder().header("content-type", "application/json");
-    Ok(response.body(Full::from(review.to_string()))?)
+        || (object == name(NOT_CREATABLE) && attributes["verb"] == "create")
 }
 
-/// A cluster that asks the webhook before RBAC, and caches none of its verdicts.
-async fn start(folder: &Path, reviewed: Reviewed) -> Result<Cluster> {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
-    let kubeconfig = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "webhook",
-        "clusters": [{"name": "webhook", "cluster": {"server": format!("http://{}", listener.local_addr()?)}}],
-        "contexts": [{"name": "webhook", "context": {"cluster": "webhook"}}],
-    });
-    let file = folder.join("webhook.kubeconfig");
-    std::fs::write(&file, kubeconfig.to_string())?;
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let reviewed = Arc::clone(&reviewed);
-            let service = service_fn(move |request| authorize(request, Arc::clone(&reviewed)));
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
-        }
-    });
-    Cluster::start(Options {
-        authorization_mode: "Webhook,Node,RBAC",
-        apiserver_flags: vec![
-            format!("--authorization-webhook-config-file={}", file.display()),
-            "--authorization-webhook-version=v1".to_owned(),
-            "--authorization-webhook-cache-unauthorized-ttl=1ns".to_owned(),
-        ],
+async fn start(webhook: &WebhookAuthorizer) -> Result<Cluster> {
+    let cluster = Cluster::start(Options {
+        authorization_config: Some(webhook.config()),
+        server_flags: vec!["--authorization-bulk-users=bulk".to_owned()],
         ..Options::default()
     })
-    .await
+    .await?;
+    cluster.drydock.stop_part(Part::Controller).await?;
+    Ok(cluster)
 }
 
 /// A user through kube-apiserver, and directly.
@@ -146,7 +113,7 @@ async fn denied_names_stay_denied(caller: &Caller) -> Result<()> {
     ] {
         response.expect(403)?;
         ensure!(
-            response.text().contains(REASON),
+            response.text().contains(WebhookAuthorizer::REASON),
             "{}: {}",
             response.what,
             response.text()
@@ -173,9 +140,14 @@ async fn denied_names_stay_denied(caller: &Caller) -> Result<()> {
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn what_an_authorizer_denies_by_name_stays_denied() -> Result<()> {
-    let (folder, reviewed) = (tempfile::tempdir()?, Reviewed::default());
-    let cluster = start(folder.path(), Arc::clone(&reviewed)).await?;
-    cluster.drydock.stop_part(Part::Controller).await?;
+    let reviews = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&reviews);
+    let webhook = WebhookAuthorizer::start(WebhookPosition::First, move |attributes| {
+        counter.fetch_add((attributes["name"] == name(NEVER_READ)).into(), Ordering::Relaxed);
+        is_protected(attributes)
+    })
+    .await?;
+    let cluster = start(&webhook).await?;
     for number in [ALLOWED, DENIED, OF_DENIED_POD, NEVER_READ] {
         cluster.create(request(number)).await?;
     }
@@ -194,10 +166,7 @@ async fn what_an_authorizer_denies_by_name_stays_denied() -> Result<()> {
         denied_names_stay_denied(caller).await?;
     }
     wide[0].get(&path(NEVER_READ)).await?.expect(200)?;
-    let reviews = lock(&reviewed)
-        .iter()
-        .filter(|it| **it == name(NEVER_READ))
-        .count();
+    let reviews = reviews.load(Ordering::Relaxed);
     ensure!(
         reviews == 1,
         "only kube-apiserver reviews the name, but it had {reviews} reviews"
@@ -208,9 +177,8 @@ async fn what_an_authorizer_denies_by_name_stays_denied() -> Result<()> {
     for user in ["wide", "narrow"] {
         cluster.grant(NAMESPACE, user, &json!([])).await?;
     }
-    // Reviews are cached for 10 s, which a unit test checks exactly.
     for caller in [&unchecked].into_iter().chain(&wide).chain(&narrow) {
-        until_get_is(403, caller, Duration::from_secs(12)).await?;
+        until_get_is(403, caller, REVIEWS_EXPIRE).await?;
     }
 
     cluster.grant(NAMESPACE, "wide", &all).await?;
@@ -220,4 +188,118 @@ async fn what_an_authorizer_denies_by_name_stays_denied() -> Result<()> {
     let unchecked = behind_another_proxy(&cluster, "wide")?;
     until_get_is(200, &unchecked, TIMEOUT).await?;
     denied_names_stay_denied(&unchecked).await
+}
+
+/// Tries to create a request for a pod, and checks the status.
+async fn create_is(status: u16, caller: &Caller, pod: u64) -> Result<Option<()>> {
+    let path = format!("{}?dryRun=All", requests_of(NAMESPACE));
+    caller
+        .post(&path, &request(pod))
+        .await?
+        .expect(status)
+        .map(|_| Some(()))
+}
+
+/// The number of access reviews that creates for ten new pods cause.
+async fn reviews_of_ten_creates(cluster: &Cluster, caller: &Caller) -> Result<u64> {
+    static NEXT_POD: AtomicU64 = AtomicU64::new(1000);
+    let admin = cluster.direct_as(Some(&cluster.control_plane().pki().admin), Protocol::Http2)?;
+    let reviews = async || {
+        let metrics = admin.get("/metrics").await?.text();
+        let sample = "apiserver_delegated_authz_request_total{code=\"201\"} ";
+        let count = metrics.lines().find_map(|line| line.strip_prefix(sample));
+        anyhow::Ok(count.unwrap_or("0").parse::<u64>()?)
+    };
+    let before = reviews().await?;
+    for _ in 0..10 {
+        create_is(201, caller, NEXT_POD.fetch_add(1, Ordering::Relaxed)).await?;
+    }
+    Ok(reviews().await? - before)
+}
+
+async fn until_creates_need_no_review(cluster: &Cluster, caller: &Caller) -> Result<()> {
+    eventually("one review to cover all pods", TIMEOUT, async || {
+        Ok((reviews_of_ten_creates(cluster, caller).await? == 0).then_some(()))
+    })
+    .await
+}
+
+async fn each_pod_is_reviewed(cluster: &Cluster, caller: &Caller) -> Result<()> {
+    let reviews = reviews_of_ten_creates(cluster, caller).await?;
+    ensure!(reviews >= 10, "ten pods had {reviews} reviews");
+    Ok(())
+}
+
+/// A role that lists names, among them the empty one, allows only those. `wide` keeps the server's knowledge of the
+/// authorizers fresh.
+async fn roles_with_names_allow_no_others(cluster: &Cluster, wide: &Caller) -> Result<()> {
+    let (ours, names) = (["coordination.k8s.io"], json!(["", format!("pod-{ALLOWED}")]));
+    let rules = json!([
+        {"apiGroups": ours, "resources": ["evictionrequests", "nodemaintenances"], "verbs": ["create"]},
+        {"apiGroups": ours, "resources": ["evictionrequests"], "verbs": ["get"], "resourceNames": [""]},
+        {"apiGroups": [""], "resources": ["pods", "nodes"], "verbs": ["delete", "maintain"], "resourceNames": names},
+    ]);
+    for user in ["narrow", "bulk"] {
+        cluster.grant("", user, &rules).await?;
+        for caller in routes(cluster, user)?
+            .iter()
+            .chain([&behind_another_proxy(cluster, user)?])
+        {
+            eventually("the role to take effect", TIMEOUT, async || {
+                create_is(201, caller, ALLOWED).await
+            })
+            .await?;
+            until_creates_need_no_review(cluster, wide).await?;
+            create_is(403, caller, 100).await?;
+            caller.get(&path(ALLOWED)).await?.expect(403)?;
+            let (path, of_any_node) = (format!("{ROOT}/nodemaintenances"), idle_maintenance("any", "a"));
+            let response = caller.post(&path, &of_any_node).await?;
+            response.expect(403)?;
+            ensure!(response.text().contains("all nodes"), "{}", response.text());
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn one_review_covers_all_names_only_while_there_is_no_webhook() -> Result<()> {
+    let webhook = WebhookAuthorizer::start(WebhookPosition::First, is_protected).await?;
+    let cluster = start(&webhook).await?;
+    let plane = cluster.control_plane();
+    let all = json!([{"apiGroups": ["", "coordination.k8s.io"], "resources": ["*"], "verbs": ["*"]}]);
+    cluster.grant(NAMESPACE, "wide", &all).await?;
+    let wide = routes(&cluster, "wide")?;
+    for caller in &wide {
+        eventually("the role to take effect", TIMEOUT, async || {
+            create_is(201, caller, ALLOWED).await
+        })
+        .await?;
+        each_pod_is_reviewed(&cluster, caller).await?;
+        create_is(403, caller, OF_DENIED_POD).await?;
+    }
+
+    webhook.move_to(WebhookPosition::Absent, plane).await?;
+    for caller in &wide {
+        until_creates_need_no_review(&cluster, caller).await?;
+        create_is(201, caller, OF_DENIED_POD).await?;
+    }
+    roles_with_names_allow_no_others(&cluster, &wide[0]).await?;
+
+    until_creates_need_no_review(&cluster, &wide[0]).await?;
+    webhook.move_to(WebhookPosition::First, plane).await?;
+    for caller in &wide {
+        eventually("the webhook's denial", REVIEWS_EXPIRE, async || {
+            create_is(403, caller, OF_DENIED_POD).await
+        })
+        .await?;
+        each_pod_is_reviewed(&cluster, caller).await?;
+    }
+
+    webhook.move_to(WebhookPosition::Absent, plane).await?;
+    until_creates_need_no_review(&cluster, &wide[1]).await?;
+    cluster.drydock.stop_part(Part::ApiServer).await?;
+    let flags = ["--authorization-review-every-name"];
+    cluster.drydock.start_part_with(Part::ApiServer, &flags).await?;
+    each_pod_is_reviewed(&cluster, &routes(&cluster, "wide")?[1]).await
 }
