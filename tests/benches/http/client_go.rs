@@ -1,9 +1,10 @@
 //! What a controller in Go gets: the rows of `user` for single objects, sent by client-go, with the chart's `FlowSchema` and without.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::{ControlPlane, built};
 use drydock_tests::load::{Goal, Report, Unit};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -17,21 +18,24 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Each verb with its goal, as a ratio to the CRD.
 const VERBS: [(&str, f64); 3] = [("create", 2.0), ("patch", 2.5), ("get", 2.5)];
 
-struct Program {
+pub(crate) struct Program {
     path: PathBuf,
     kubeconfig: PathBuf,
+}
+
+impl Program {
+    pub(crate) async fn build(plane: &ControlPlane, token: &str) -> Result<Self> {
+        Ok(Self {
+            path: built("tests/clients/go/build.sh", &["load"]).await?,
+            kubeconfig: plane.kubeconfig_with_token("bench-go", token.trim())?,
+        })
+    }
 }
 
 impl Bench<'_> {
     pub(crate) async fn client_go(&self, report: &mut Report) -> Result<()> {
         let plane = self.drydock.control_plane();
-        let mut script = Command::new(Path::new(REPOSITORY).join("tests/clients/go/build.sh"));
-        let built = script.arg("load").stderr(Stdio::inherit()).output().await?;
-        ensure!(built.status.success(), "the client in Go was not built");
-        let program = Program {
-            path: String::from_utf8(built.stdout)?.trim_end().into(),
-            kubeconfig: plane.kubeconfig_with_token("bench-go", service_account(plane).await?.trim())?,
-        };
+        let program = Program::build(plane, &service_account(plane).await?).await?;
         self.verbs(&program, "bench-go", "", report).await?;
         let manifests = format!("{REPOSITORY}/deploy/flowcontrol");
         plane.admin().ok(&["delete", "-f", &manifests]).await?;
@@ -66,7 +70,7 @@ impl Bench<'_> {
     }
 
     /// The rate of one request for each object, and where the CPU time went.
-    async fn run_go(
+    pub(crate) async fn run_go(
         &self,
         program: &Program,
         subject: &Subject,

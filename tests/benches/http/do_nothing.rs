@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use drydock_tests::cluster::{ControlPlane, Lifetime, Process};
-use http::{Request, Response, StatusCode};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
@@ -95,6 +96,9 @@ async fn connection(stream: TcpStream, acceptor: TlsAcceptor, body: Bytes) -> Re
             request.into_body().collect().await?;
             let mut response = Response::new(Full::new(body));
             *response.status_mut() = StatusCode::CREATED;
+            response
+                .headers_mut()
+                .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             Ok::<_, hyper::Error>(response)
         }
     });

@@ -3,16 +3,16 @@
 //! The load runs on the same cores as the server. Each row is compared with a loop of `fdatasync`, with a server of the
 //! same HTTP and TLS stack that does nothing, and with peers: a custom resource and a built-in kind on kube-apiserver
 //! and etcd, and an aggregated server in Go with an etcd of its own. Row `etcd` compares our server over that etcd with both. Compare the ratios of one run; absolute numbers vary
-//! with the machine. CPU time is that of the server's processes, from `/proc`. Rows `user` and `client-go` call as a service account
-//! through kube-apiserver. The other clients are in group `system:masters`, which needs no access review.
+//! with the machine. CPU time is that of the server's processes, from `/proc`. Rows `user`, `client-go` and `user-creates` call as a service
+//! account through kube-apiserver. The other clients are in group `system:masters`, which needs no access review.
 //!
 //! ```text
 //! DRYDOCK_BENCH=creates,gets     only these rows (see [`ROWS`])
 //! DRYDOCK_BENCH_SECONDS=3        the duration of a row
 //! DRYDOCK_BENCH_OBJECTS=150000   the objects of the last rows
-//! DRYDOCK_BENCH_USER_OBJECTS=300 the objects of rows `user` and `client-go`
+//! DRYDOCK_BENCH_USER_OBJECTS=300 the objects of a service account's rows
 //! DRYDOCK_BENCH_DAYS=3           the age of the store in row `age`
-//! DRYDOCK_BENCH_PEERS=skip       without the peers; those two rows always have their CRD
+//! DRYDOCK_BENCH_PEERS=skip       without the peers; a service account's rows always have their CRD
 //! DRYDOCK_BIN_DIR=bin            the folder of the server's binary
 //! ```
 #![expect(
@@ -31,11 +31,14 @@ mod rows;
 mod settings;
 mod subject;
 mod user;
+mod user_creates;
 mod watching;
 
 use anyhow::Result;
 use drydock_tests::calls::Caller;
-use drydock_tests::cluster::{Component, ControlPlane, Drydock, Options, Part, SampleApiServer};
+use drydock_tests::cluster::{
+    Component, ControlPlane, Drydock, Options, Part, SampleApiServer, WebhookAuthorizer, WebhookPosition,
+};
 use drydock_tests::crd_schema;
 use drydock_tests::load::Report;
 use serde_json::json;
@@ -45,9 +48,10 @@ use self::settings::Settings;
 use self::subject::{Subject, crd};
 
 /// The rows that `DRYDOCK_BENCH` can select, in the order of measurement.
-const ROWS: [&str; 15] = [
+const ROWS: [&str; 16] = [
     "user",
     "client-go",
+    "user-creates",
     "creates",
     "patch",
     "writes",
@@ -79,7 +83,9 @@ fn main() -> Result<()> {
 }
 
 async fn run(settings: &Settings) -> Result<()> {
+    let authorizer = WebhookAuthorizer::start(WebhookPosition::Absent, |_| false).await?;
     let control_plane = ControlPlane::start(Options {
+        authorization_config: Some(authorizer.config()),
         frequent_cache_checks: false,
         etcd_fsync: true,
         // The suites' audit policy would log our access reviews, but no request for a peer.
@@ -122,6 +128,7 @@ async fn run(settings: &Settings) -> Result<()> {
     let bench = rows::Bench {
         settings,
         drydock: &drydock,
+        authorizer: &authorizer,
         ours: Subject::drydock(&drydock)?,
         nothing: Subject::nothing(&control_plane, &nothing)?,
         proxied: Subject::proxied(&drydock)?,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{Drydock, Part, SampleApiServer};
+use drydock_tests::cluster::{Drydock, Part, SampleApiServer, WebhookAuthorizer};
 use drydock_tests::load::{
     Bound, Call, Goal, Measured, Pool, Report, Unit, Usage, drive, resident_bytes, show,
 };
@@ -33,6 +33,7 @@ pub(crate) const NO_HURRY: Duration = Duration::from_mins(5);
 pub(crate) struct Bench<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) drydock: &'a Drydock<'a>,
+    pub(crate) authorizer: &'a WebhookAuthorizer,
     pub(crate) ours: Subject,
     pub(crate) nothing: Subject,
     pub(crate) proxied: Subject,
@@ -78,6 +79,9 @@ impl Bench<'_> {
         }
         if wants("client-go") {
             self.client_go(report).await?;
+        }
+        if wants("user-creates") {
+            self.user_creates(report).await?;
         }
         if wants("creates") {
             self.creates(report).await?;

@@ -12,10 +12,14 @@ use serde_json::{Value, json};
 use super::do_nothing::DoNothing;
 
 /// A namespace for each row that depends on its number of objects.
-pub(crate) const NAMESPACES: [&str; 14] = [
+pub(crate) const NAMESPACES: [&str; 18] = [
     "bench-user",
     "bench-go",
     "bench-go-plain",
+    "bench-rbac",
+    "bench-rbac-go",
+    "bench-webhook",
+    "bench-webhook-go",
     "bench-creates",
     "bench-patch",
     "bench-writes",
@@ -28,6 +32,9 @@ pub(crate) const NAMESPACES: [&str; 14] = [
     "bench-etcd",
     "bench-fill",
 ];
+
+/// The API group under which kube-apiserver forwards to the server that does nothing.
+pub(crate) const NOTHING_GROUP: &str = "nothing.drydock.dev";
 
 /// The size of an object as sent.
 const OBJECT_BYTES: usize = 2700;
@@ -48,6 +55,7 @@ pub(crate) struct Subject {
 enum Kind {
     EvictionRequest,
     CustomResource,
+    Nothing,
     Lease,
     Flunder,
 }
@@ -58,6 +66,7 @@ impl Kind {
         match self {
             Self::EvictionRequest => ("coordination.k8s.io/v1alpha3", "EvictionRequest"),
             Self::CustomResource => ("bench.drydock.dev/v1", "EvictionRequest"),
+            Self::Nothing => ("nothing.drydock.dev/v1", "EvictionRequest"),
             Self::Lease => ("coordination.k8s.io/v1", "Lease"),
             Self::Flunder => ("wardle.example.com/v1alpha1", "Flunder"),
         }
@@ -113,6 +122,11 @@ impl Subject {
             authorization: None,
             kind: Kind::EvictionRequest,
         })
+    }
+
+    /// The server that does nothing, through kube-apiserver.
+    pub(crate) fn proxied_nothing(control_plane: &ControlPlane) -> Result<Self> {
+        Self::host(control_plane, "the limit", Kind::Nothing)
     }
 
     /// A custom resource of the same shape on kube-apiserver and etcd.
@@ -185,13 +199,9 @@ impl Subject {
 
     /// The path of all its objects in a namespace.
     pub(crate) fn collection(&self, namespace: &str) -> String {
-        let (group_version, resource) = match self.kind {
-            Kind::EvictionRequest => ("coordination.k8s.io/v1alpha3", "evictionrequests"),
-            Kind::CustomResource => ("bench.drydock.dev/v1", "evictionrequests"),
-            Kind::Lease => ("coordination.k8s.io/v1", "leases"),
-            Kind::Flunder => ("wardle.example.com/v1alpha1", "flunders"),
-        };
-        format!("/apis/{group_version}/namespaces/{namespace}/{resource}")
+        let (group_version, kind) = self.kind.names();
+        let resource = kind.to_lowercase();
+        format!("/apis/{group_version}/namespaces/{namespace}/{resource}s")
     }
 
     /// Creates of objects `first`, `first + 1` and so on.
@@ -303,7 +313,7 @@ fn object(kind: Kind, number: u64) -> Bytes {
         { "name": "rebalancer.scheduling.example.com" },
     ]);
     let spec = match kind {
-        Kind::EvictionRequest | Kind::CustomResource => json!({
+        Kind::EvictionRequest | Kind::CustomResource | Kind::Nothing => json!({
             "type": "Soft",
             "target": { "pod": { "name": format!("payments-{number}"), "uid": name } },
             "requesters": requesters,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::rows::{Bench, CLIENTS, CONNECTIONS, NO_HURRY, counted};
-use super::subject::Subject;
+use super::subject::{NOTHING_GROUP, Subject};
 
 /// Also the name of the service account and of its role.
 const NAMESPACE: &str = "bench-user";
@@ -35,7 +35,7 @@ enum Row {
 
 /// Each row with its goal, as a ratio to the CRD.
 const ROWS: [(Row, &str, f64); 6] = [
-    (Row::Creates, "creates", 2.0),
+    (Row::Creates, "creates", 2.5),
     (Row::Patches, "patches", 2.5),
     (Row::Heartbeats, "heartbeats", 2.0),
     (Row::Gets, "gets", 2.5),
@@ -103,7 +103,7 @@ impl Bench<'_> {
     }
 
     /// The rate of one call for each object.
-    async fn for_each(
+    pub(crate) async fn for_each(
         &self,
         subject: &Subject,
         call: impl Fn(u64) -> Call + Send + Sync + 'static,
@@ -191,7 +191,7 @@ pub(crate) async fn service_account(plane: &ControlPlane) -> Result<String> {
     let (rbac, metadata) = ("rbac.authorization.k8s.io/v1", json!({ "name": NAMESPACE }));
     let rules = json!([
         {
-            "apiGroups": ["coordination.k8s.io", "bench.drydock.dev"],
+            "apiGroups": ["coordination.k8s.io", "bench.drydock.dev", NOTHING_GROUP],
             "resources": ["evictionrequests", "evictionrequests/status"],
             "verbs": ["create", "patch", "get", "list", "watch"],
         },
