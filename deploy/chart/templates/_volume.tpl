@@ -27,13 +27,13 @@ Kubernetes would reject the StatefulSet only after Helm has changed the other wo
       {{- $keep = append $keep (printf "storage.accessMode=%s" (first .spec.accessModes)) }}
     {{- end }}
     {{- if $keep }}
-      {{- $section := ternary "etcds-volumes" "change-the-storageclass" (eq $name "drydock-etcd") }}
-      {{- $advice = append $advice (printf "To change the class or the access mode, see docs/operations/volume.md#%s" $section) }}
+      {{- $steps := ternary "docs/operations/backup-restore.md#etcds-volumes" "docs/operations/backup-restore.md#change-the-storageclass" (eq $name "drydock-etcd") }}
+      {{- $advice = append $advice (printf "To change the class or the access mode, see %s" $steps) }}
     {{- end }}
     {{- $bytes := include "drydock.bytes" .spec.resources.requests.storage }}
     {{- if and $bytes (ne $bytes (include "drydock.bytes" $size)) }}
       {{- $keep = append $keep (printf "%s=%v" $sizeKey .spec.resources.requests.storage) }}
-      {{- $advice = append $advice (printf "For more room, expand each claim data-%s-N instead: see docs/operations/volume.md#expand-the-volume" $name) }}
+      {{- $advice = append $advice (printf "For more room, expand each claim data-%s-N instead: see docs/operations/backup-restore.md#expand-the-volume" $name) }}
     {{- end }}
     {{- if $keep }}
       {{- fail (printf "the volume claim template of the StatefulSet %s cannot change, so nothing was changed: keep it with --set %s\n%s" $name (join "," $keep) (join "\n" $advice)) }}
@@ -59,12 +59,12 @@ Kubernetes would reject the StatefulSet only after Helm has changed the other wo
   {{- end }}
   {{- if and $wanted (not (has $class $wanted)) }}
 
-WARNING: The existing claim {{ $name }} keeps its StorageClass {{ quote $class }}, and does not get {{ join " or " $wanted }}. See docs/operations/volume.md#{{ ternary "etcds-volumes" "change-the-storageclass" (contains "etcd" $name) }}
+WARNING: The existing claim {{ $name }} keeps its StorageClass {{ quote $class }}, and does not get {{ join " or " $wanted }}. See {{ ternary "docs/operations/backup-restore.md#etcds-volumes" "docs/operations/backup-restore.md#change-the-storageclass" (contains "etcd" $name) }}
   {{- end }}
   {{- $bytes := include "drydock.bytes" .resources.requests.storage }}
   {{- if and $bytes (lt (int64 $bytes) (include "drydock.bytes" $size | int64)) }}
 
-WARNING: The existing claim {{ $name }} keeps its size {{ .resources.requests.storage }}, and does not get {{ $size }}. See docs/operations/volume.md#expand-the-volume
+WARNING: The existing claim {{ $name }} keeps its size {{ .resources.requests.storage }}, and does not get {{ $size }}. See docs/operations/backup-restore.md#expand-the-volume
   {{- end }}
 {{- end }}
 {{- end }}
