@@ -1,4 +1,4 @@
-# Builds all images, and pushes them. docs/install/images.md describes the variables.
+# Builds all images, and pushes them. docs/install/helm.md#build-the-images describes the variables.
 #
 #   REGISTRY=registry.example.com/drydock docker buildx bake --push
 

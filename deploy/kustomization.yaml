@@ -1,4 +1,4 @@
-# The chart with its default values: docs/install/manifests.md. Remove it with uninstall.sh.
+# The chart with its default values: docs/install/gitops.md#without-helm. Remove it with uninstall.sh.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

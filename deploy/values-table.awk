@@ -1,7 +1,7 @@
 # Prints a chart's values.yaml as a Markdown table. A value's description is the comment above it.
 
 function flush() {
-  gsub(/docs\/[-a-z\/]+\.md/, "[&](../../&)", description)
+  gsub(/docs\/[-a-z\/]+\.md(#[-a-z]+)?/, "[&](../../&)", description)
   if (value description != "") printf "| `%s` | %s | %s |\n", name, (value == "" ? "" : "`" value "`"), description
 }
 

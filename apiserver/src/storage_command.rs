@@ -70,7 +70,7 @@ pub enum CommandError {
     /// etcd holds an earlier migration, either of another store or of an older state of this one.
     #[error(
         "etcd contains an earlier migration, but the store in {path} has served since, or is another one. Nothing was \
-         changed. To migrate it again, first remove the store from etcd: docs/operations/migrate-to-etcd.md#going-back"
+         changed. To migrate it again, first remove the store from etcd: docs/operations/etcd.md#going-back"
     )]
     OtherMigration {
         /// The data directory.
@@ -82,7 +82,7 @@ pub enum CommandError {
     /// An object cannot be decrypted, for example because its encryption key is not configured. That is no sign of corruption.
     #[error(
         "{key} cannot be decrypted: {reason}. That is not corruption. Pass --encryption-provider-config with its key; \
-         docs/operations/encryption.md says what to do if the key is lost"
+         docs/operations/storage.md#encryption-at-rest says what to do if the key is lost"
     )]
     Undecryptable {
         /// The object's storage key.

@@ -3,7 +3,7 @@
 # v1alpha3 is preferred over v1alpha1, which shows the same objects in older shapes.
 #
 # spec.caBundle must contain the CA of the serving certificate. cert-manager sets it because of the
-# annotation; without cert-manager see docs/install/manifests.md. A cluster that needs only v1alpha3 can leave the second one out.
+# annotation; without cert-manager see docs/install/gitops.md#without-helm. A cluster that needs only v1alpha3 can leave the second one out.
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
 metadata:

@@ -57,7 +57,7 @@ spec:
         ports:
         - {name: https, containerPort: 8443}
         # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
-        # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
+        # service is no reason to restart: the server would read nothing then (docs/operations/storage.md#encryption-at-rest).
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2

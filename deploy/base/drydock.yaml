@@ -79,7 +79,7 @@ data:
       context: {cluster: drydock-apiserver, user: drydock-controller}
     current-context: drydock-apiserver
 ---
-# The history of drains: docs/guides/report.md. It has no data here, so that an upgrade keeps what the controller wrote.
+# The history of drains: docs/guides/check.md#report. It has no data here, so that an upgrade keeps what the controller wrote.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -1254,7 +1254,7 @@ spec:
         ports:
         - {name: https, containerPort: 8443}
         # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
-        # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
+        # service is no reason to restart: the server would read nothing then (docs/operations/storage.md#encryption-at-rest).
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2

@@ -3,7 +3,7 @@
 # certificate, stores both certificates as the Secret WORKLOAD-serving, and prints the value for
 # the APIService's spec.caBundle, or the webhook's. Requires openssl and kubectl. The CA's key is not kept: before the
 # certificate expires (default: 365 days), run the script, patch the APIServices (or the webhook) again, and restart the
-# controller (see docs/install/manifests.md).
+# controller (see docs/install/gitops.md#without-helm).
 #
 #   create.sh [days] [workload]
 set -euo pipefail

@@ -26,13 +26,13 @@ storage:
   # Where Drydock stores its objects. With rocksdb, one server keeps them on its volume. With etcd, several stateless servers share them.
   backend: rocksdb
   # Enable together with backend=etcd to move an existing installation to etcd. The chart then keeps the single server, which moves its objects to
-  # etcd before it serves. See docs/operations/migrate-to-etcd.md.
+  # etcd before it serves. See docs/operations/etcd.md#migrate-to-etcd.
   migrate: false
   # The StorageClass of the server's volume, or of the volumes of the chart's etcd. If empty, the default StorageClass is used.
   className: ""
   # The access mode of the server's or etcd's volumes: ReadWriteOnce or ReadWriteOncePod. ReadWriteOncePod needs a CSI driver.
   accessMode: ReadWriteOnce
-  # The size of the single server's volume. To change the size, class or access mode of an existing volume, see docs/operations/volume.md.
+  # The size of the single server's volume. To change the size, class or access mode of an existing volume, see docs/operations/backup-restore.md#the-servers-volume.
   size: 10Gi
 
 # These values apply only with storage.backend=etcd.
@@ -46,7 +46,7 @@ etcd:
   # The size of each member's volume.
   size: 20Gi
   # etcd's storage quota. Servers and controllers keep all objects in memory, so keep their memory limits at three times this quota. See
-  # docs/reference/limits.md.
+  # docs/reference/sizes.md#memory.
   quotaGiB: 2
   # Replaces the top-level nodeSelector.
   nodeSelector: {}
@@ -112,7 +112,7 @@ surge:
   unreadyDelaySeconds: 2
   # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. If empty, the Deployment's own maxSurge applies.
   maxSurge: ""
-  # Surges Argo Rollouts in the same way as Deployments. See docs/integrations/argo-rollouts.md.
+  # Surges Argo Rollouts in the same way as Deployments. See docs/guides/surge.md#argo-rollouts.
   argoRollouts: true
 
 balance:
@@ -138,7 +138,7 @@ rollouts:
 
 # The eviction bridge is a webhook that makes evictions by other programs, such as kubectl drain, wait for surges and interceptors. It answers
 # only at a secret path, which the installer writes into the webhook's configuration. See
-# docs/integrations/eviction-bridge.md.
+# docs/integrations/drainers.md.
 bridge:
   # Which evictions the bridge handles. off: none. drains: evictions from nodes that are being drained. all: every eviction, including those by the
   # Vertical Pod Autoscaler and the descheduler.
@@ -238,7 +238,7 @@ nodeFailureTolerationSeconds: 30
 apiserver:
   # The number of servers. The default is 1 with rocksdb, and 3 with etcd. Each server needs its own node.
   replicas: null
-  # The server's port, which the control plane must be able to reach. See docs/install/managed-clusters.md.
+  # The server's port, which the control plane must be able to reach. See docs/install/helm.md#managed-clusters.
   port: 8443
   # Runs the server in the host network. Enable this if the control plane cannot reach pod addresses.
   hostNetwork: false
@@ -261,7 +261,7 @@ apiserver:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # The server's resources. Keep the memory limit at four times the server's --storage-object-bytes-limit. See docs/reference/limits.md.
+  # The server's resources. Keep the memory limit at four times the server's --storage-object-bytes-limit. See docs/reference/sizes.md#memory.
   resources:
     requests: {cpu: 200m, memory: 512Mi}
     limits: {memory: 6Gi}
@@ -291,7 +291,7 @@ controller:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # The controller's resources. For 15,000 pods or more, raise the memory request according to the table in docs/reference/limits.md. Keep the memory
+  # The controller's resources. For 15,000 pods or more, raise the memory request according to the table in docs/reference/sizes.md#cluster-size. Keep the memory
   # limit equal to the server's.
   resources:
     requests: {cpu: 100m, memory: 128Mi}

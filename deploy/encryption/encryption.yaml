@@ -1,4 +1,4 @@
-# What --encryption-provider-config names, see docs/operations/encryption.md. It holds keys: it belongs into a Secret, never into version
+# What --encryption-provider-config names, see docs/operations/storage.md#encryption-at-rest. It holds keys: it belongs into a Secret, never into version
 # control. Make the Secret from a copy with keys of your own (`head -c 32 /dev/urandom | base64`):
 #
 #   kubectl -n drydock-system create secret generic drydock-encryption --from-file=encryption.yaml

@@ -7,7 +7,7 @@ metadata:
   namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 ---
-# The history of drains: docs/guides/report.md. It has no data here, so that an upgrade keeps what the controller wrote.
+# The history of drains: docs/guides/check.md#report. It has no data here, so that an upgrade keeps what the controller wrote.
 apiVersion: v1
 kind: ConfigMap
 metadata:

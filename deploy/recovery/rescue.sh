@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for the recoveries in docs/operations/on-call.md. Source this file in bash or zsh; they need kubectl and jq.
+# Functions for the recoveries in docs/operations/troubleshooting.md. Source this file in bash or zsh; they need kubectl and jq.
 
 # rescue STATEFULSET ORDINAL: starts a sleeping copy of that pod, with its volumes and a shell, which the images lack.
 rescue() {

@@ -24,7 +24,7 @@ helm install drydock $url/drydock-$version.tgz -n drydock-system --create-namesp
 
 Then run \`kubectl drydock check\`, which prints the commands that opt Deployments in to [surges](docs/guides/surge.md). A drain starts the replacement of such a Deployment's pod before it evicts the old pod.
 
-The manual covers [krew and Windows](docs/reference/plugin.md#install), [mirrors and signatures](docs/install/images.md#install-from-a-release), and [upgrades](docs/install/upgrade.md).
+The manual covers [krew and Windows](docs/reference/plugin.md#install), [mirrors and signatures](development/releasing.md#install-from-a-release), and [upgrades](docs/install/upgrade.md).
 
 MARKDOWN
 }

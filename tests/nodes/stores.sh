@@ -2,7 +2,7 @@
 # What the scenarios that change the store share. Source it after steps.sh and outages.sh.
 
 # shellcheck disable=SC2034  # paste_block reads it.
-page=docs/operations/migrate-to-etcd.md
+page=docs/operations/etcd.md
 restored='nodemaintenance\.coordination\.k8s\.io/restored'
 
 identities() { kubectl get evictionhooks,nm,er -A -o 'jsonpath={range .items[*]}{.metadata.uid}{"\n"}{end}'; }

@@ -12,7 +12,7 @@ if ! amtool=$(command -v amtool); then
   (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root prometheus-alertmanager && dpkg-deb --extract ./*.deb .)
   amtool=$work/usr/bin/amtool
 fi
-sed -n '/yaml test=alertmanager$/,/^`/p' docs/guides/unattended-rollouts.md | sed -e '/^`/d' \
+sed -n '/yaml test=alertmanager$/,/^`/p' docs/guides/rollouts.md | sed -e '/^`/d' \
   -e '/^route:/a\  receiver: default' \
   -e '/continue: true/a\    - {matchers: [rollout = ceph], receiver: storage}' \
   -e '/^receivers:/a\  - name: default\n  - name: storage' >"$config"

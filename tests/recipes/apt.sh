@@ -14,7 +14,7 @@ on_node() {
 
 .ci/tools.sh iproute2 jq
 kubectl=$(tests/cluster/build.sh)/kubectl
-mapfile -d '' command < <(sed -n '/yaml test=cronjob$/,/^`/p' docs/guides/from-system-upgrade-controller.md | sed '/^`/d' \
+mapfile -d '' command < <(sed -n '/yaml test=cronjob$/,/^`/p' docs/guides/from-other-tools.md | sed '/^`/d' \
   | KUBECONFIG=/dev/null "$kubectl" patch --local -f - -p '{}' -o json \
   | jq -j '.spec.jobTemplate.spec.template.spec.containers[0] | (.command + .args)[] + "\u0000"')
 [ "${command[*]:0:2}" = "chroot /host" ] || { echo "FAILED: the command must begin with chroot /host" >&2; exit 1; }

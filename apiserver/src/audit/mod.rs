@@ -2,7 +2,7 @@
 //!
 //! The audit policy decides how much of each request is recorded. After authentication, the audit filter creates an
 //! [`AuditTrail`] for each recorded request. For each [`AuditStage`] that applies, the trail writes an event to a log, to a
-//! webhook, or to both. Without a policy there is no [`Auditor`], and nothing is recorded. `docs/operations/audit.md` is the page
+//! webhook, or to both. Without a policy there is no [`Auditor`], and nothing is recorded. `docs/operations/monitoring.md` is the page
 //! for operators.
 //!
 //! A lost event fails a request in only one case: in mode `blocking-strict`, a request whose `RequestReceived` event cannot be

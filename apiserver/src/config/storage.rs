@@ -20,7 +20,7 @@ pub struct StorageFlags {
     #[command(flatten)]
     etcd: Box<EtcdFlags>,
     /// File that configures encryption at rest: an `EncryptionConfiguration` of apiserver.config.k8s.io/v1, see
-    /// docs/operations/encryption.md.
+    /// docs/operations/storage.md#encryption-at-rest.
     #[arg(long, env = "DRYDOCK_ENCRYPTION_PROVIDER_CONFIG", value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
     /// Directory of the store.

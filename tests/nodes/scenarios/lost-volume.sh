@@ -3,7 +3,7 @@
 # under a policy that would deny Drydock's own pods. The argument `no-policy` leaves out the last part.
 source tests/nodes/web.sh
 # shellcheck disable=SC2034  # paste_block reads it.
-page=docs/operations/volume.md
+page=docs/operations/backup-restore.md
 
 # finding STATUS PATTERN: prints doctor's findings of this status whose message or advice matches.
 finding() {

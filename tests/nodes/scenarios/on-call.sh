@@ -2,7 +2,7 @@
 # Runs the commands of the on-call page: stops everything, repairs the embedded store, and restores a snapshot of the chart's etcd on new volumes.
 source tests/nodes/steps.sh
 
-page=$PWD/docs/operations/on-call.md
+page=$PWD/docs/operations/troubleshooting.md
 
 # Nodes cannot pull, so this packs the two images of other projects, with their programs at the same paths.
 load_images() {
@@ -60,7 +60,7 @@ kubectl drydock cancel "cordon-$node" --wait --timeout 2m
 
 step "Move etcd to new volumes of another class"
 ln -s "$OLDPWD/deploy" .
-CLASS=movable paste_block reinstall-etcd "${page%/*}/volume.md"
+CLASS=movable paste_block reinstall-etcd "${page%/*}/backup-restore.md"
 prints movable system get pvc data-drydock-etcd-2 -o 'jsonpath={.spec.storageClassName}'
 
 step "Restore the snapshot: the maintenance is back, and waits for its review"

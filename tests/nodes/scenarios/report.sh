@@ -97,4 +97,4 @@ show kubectl drydock report
 step "The guide's gate fails without a history, also in a shell without pipefail"
 system delete configmap drydock-history
 set +o pipefail
-mentions "It was deleted" fails paste_block gate docs/guides/report.md
+mentions "It was deleted" fails paste_block gate docs/guides/check.md

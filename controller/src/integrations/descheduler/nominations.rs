@@ -1,7 +1,7 @@
 //! `POST /descheduling/nominations`: a program names pods that should leave their nodes, and Drydock creates EvictionRequests
 //! ("requests") for those that fit into the limits.
 //!
-//! This is for programs that use neither evictions nor EvictionRequests themselves. `docs/integrations/descheduler.md` describes
+//! This is for programs that use neither evictions nor EvictionRequests themselves. `docs/integrations/autoscalers.md#the-descheduler` describes
 //! the protocol.
 //!
 //! ```text

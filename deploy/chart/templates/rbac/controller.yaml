@@ -150,7 +150,7 @@ subjects:
   name: drydock-controller
   namespace: {{ .Release.Namespace | quote }}
 ---
-# The history of drains: docs/guides/report.md. It has no data here, so that an upgrade keeps what the controller wrote.
+# The history of drains: docs/guides/check.md#report. It has no data here, so that an upgrade keeps what the controller wrote.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,4 @@
-//! The runbook of `docs/operations/encryption.md`, step by step, on a cluster of its own.
+//! The runbook of `docs/operations/storage.md`, step by step, on a cluster of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 const MARKER: &str = "qZx9vKw2-marker-7Hd3pLs8";
 
 fn block(label: &str) -> Result<String> {
-    drydock_tests::manual::block("docs/operations/encryption.md", label)
+    drydock_tests::manual::block("docs/operations/storage.md", label)
 }
 
 async fn run(script: &str, folder: &Path, kubeconfig: &Path, kubectl: &Path) -> Result<Output> {

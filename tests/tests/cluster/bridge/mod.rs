@@ -322,7 +322,7 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
     let ledger = scope.create(guarded("ledger-0")).await?;
     evict_until_requested(&scope, "ledger-0").await?;
     let plugin = Plugin::new(&cluster).await?;
-    for (line, _) in manual::commands("docs/integrations/eviction-bridge.md")? {
+    for (line, _) in manual::commands("docs/integrations/drainers.md")? {
         let words = line.strip_prefix("kubectl ").context("a kubectl command")?;
         let output = timeout(TIMEOUT, plugin.kubectl_command(words).output())
             .await
@@ -347,7 +347,7 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
         );
     }
     // The body of the page, with the UID of the pod here.
-    let mut body: Value = serde_json::from_str(&manual::block("docs/integrations/descheduler.md", "body")?)?;
+    let mut body: Value = serde_json::from_str(&manual::block("docs/integrations/autoscalers.md", "body")?)?;
     body["nominations"][0]["uid"] = ledger["metadata"]["uid"].clone();
     let answer = nominate(&cluster, &scope.name, &body).await?;
     assert_eq!(answer["results"][0]["outcome"], "InProgress", "{answer}");

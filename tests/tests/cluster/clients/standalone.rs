@@ -223,7 +223,7 @@ async fn a_typo_in_a_rule_is_reported_and_an_object_without_its_key_can_be_delet
     let caller = server.caller(Protocol::Http2)?;
     caller.get(&path).await?.expect(500)?;
     shell
-        .run(&manual::block("docs/operations/encryption.md", "lost-key")?)
+        .run(&manual::block("docs/operations/storage.md", "lost-key")?)
         .await?;
     caller.get(&format!("{path}/replace-disk")).await?.expect(404)?;
     Ok(())

@@ -647,14 +647,14 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
 #[tokio::test]
 async fn the_kustomization_is_removed_and_its_data_only_on_request() -> Result<()> {
     let (plane, shell) = own_cluster("ReadWriteOnce").await?;
-    let overlay = manual::block("docs/install/manifests.md", "overlay")?;
+    let overlay = manual::block("docs/install/gitops.md", "overlay")?;
     shell.write("kustomization.yaml", &overlay)?;
     let images = shell.run("kubectl kustomize . | grep ' image:'").await?;
     ensure!(
         images.lines().all(|line| line.contains("registry.example.com/")),
         "{images}"
     );
-    follow(&shell, "manifests", "kustomize").await?;
+    follow(&shell, "gitops", "kustomize").await?;
     let data = "kubectl -n drydock-system get namespace/drydock-system pvc/data-drydock-apiserver-0 --ignore-not-found \
         -o 'jsonpath={.items[*].metadata.uid}{..deletionTimestamp}'";
     let before = shell.run(data).await?;
@@ -675,7 +675,7 @@ async fn the_kustomization_is_removed_and_its_data_only_on_request() -> Result<(
         .await?;
 
     // An APIService with the installer's owner and no server must not keep the namespace from being deleted.
-    follow(&shell, "manifests", "kustomize").await?;
+    follow(&shell, "gitops", "kustomize").await?;
     let owner = shell
         .run("kubectl get clusterrole drydock-installer -o 'jsonpath={.metadata.uid}'")
         .await?;

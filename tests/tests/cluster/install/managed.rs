@@ -276,7 +276,7 @@ async fn pods_avoid_nodes_that_cannot_run_the_images() -> Result<()> {
 #[ignore = "slow: make test-all"]
 async fn each_platform_file_moves_the_ports_to_open_ones() -> Result<()> {
     let release = Release::new("drydock-system").await?;
-    let install = manual::block("docs/install/managed-clusters.md", "install")?;
+    let install = manual::block("docs/install/helm.md", "managed")?;
     release.shell.run(&install).await?;
     let terraform_aws_eks = [443, 4443, 6443, 8443, 9443, 10250, 10251];
     for (file, open, on_host) in [

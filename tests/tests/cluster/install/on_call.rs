@@ -1,4 +1,4 @@
-//! The commands of `docs/operations/on-call.md`. Pods are simulated, so nothing runs inside them.
+//! The commands of `docs/operations/troubleshooting.md`. Pods are simulated, so nothing runs inside them.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::fixture::{
 };
 
 fn block(label: &str) -> Result<String> {
-    manual::block("docs/operations/on-call.md", label)
+    manual::block("docs/operations/troubleshooting.md", label)
 }
 
 #[tokio::test]

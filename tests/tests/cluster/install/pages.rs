@@ -125,12 +125,13 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
         "--audit-log-path={}",
         folder.path().join("audit.log").display()
     )];
-    for (name, flag) in [
-        ("docs/operations/audit.md", "audit-policy-file"),
-        ("docs/operations/monitoring.md", "tracing-config-file"),
+    let name = "docs/operations/monitoring.md";
+    for (label, flag) in [
+        ("audit-policy", "audit-policy-file"),
+        ("file", "tracing-config-file"),
     ] {
         let path = folder.path().join(flag);
-        std::fs::write(&path, manual::block(name, "file")?)?;
+        std::fs::write(&path, manual::block(name, label)?)?;
         ensure!(page(name)?.contains(&format!("--{flag}")), "{name}");
         flags.push(format!("--{flag}={}", path.display()));
     }
@@ -232,7 +233,7 @@ pub(crate) async fn bare_cluster(access_mode: &str) -> Result<BarePlane> {
 /// Installs Drydock from the plain manifests, in every way.
 async fn install<'a>(shell: &Shell, plane: &'a ControlPlane) -> Result<Drydock<'a>> {
     // The workloads do not run here: the simulated kubelets say that they do.
-    for script in manual::blocks("docs/install/manifests.md", "plain")? {
+    for script in manual::blocks("docs/install/gitops.md", "plain")? {
         shell.run(&script).await?;
     }
     // From here on, as processes on this machine, they do.
@@ -245,7 +246,7 @@ async fn install<'a>(shell: &Shell, plane: &'a ControlPlane) -> Result<Drydock<'
         .await?;
     let drydock = Drydock::start(plane).await?;
     shell
-        .run(&manual::block("docs/install/manifests.md", "wait")?)
+        .run(&manual::block("docs/install/gitops.md", "wait")?)
         .await?;
     Ok(drydock)
 }

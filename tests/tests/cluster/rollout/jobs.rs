@@ -24,7 +24,7 @@ async fn prepare(cluster: &Cluster, name: &str) -> Result<Scope> {
 async fn equip(cluster: &Cluster, scope: Scope) -> Result<Scope> {
     let name = &scope.name;
     add_node(&scope, &format!("{name}-0"), &[]).await?;
-    let cron_job = block("docs/guides/from-system-upgrade-controller.md", "cronjob")?;
+    let cron_job = block("docs/guides/from-other-tools.md", "cronjob")?;
     let cron_job = cron_job.replace("namespace: ops", &format!("namespace: {name}"));
     let applied = cluster
         .kubectl()

@@ -1,4 +1,4 @@
-//! The commands of `docs/operations/etcd.md` and `migrate-to-etcd.md`: moving to etcd and back, and restoring a backup.
+//! The commands of `docs/operations/etcd.md`: moving to etcd and back, and restoring a backup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -166,7 +166,7 @@ async fn an_import_into_a_new_etcd_continues_above_the_revisions_of_its_source()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_that_fails_marks_nothing_and_one_that_succeeds_marks_only_the_old_store() -> Result<()> {
-    let migrate = drydock_tests::manual::block("docs/operations/migrate-to-etcd.md", "by-hand")?;
+    let migrate = drydock_tests::manual::block("docs/operations/etcd.md", "by-hand")?;
     let folder = tempfile::tempdir()?;
     let members = Etcd::start(1, &[Etcd::NO_FSYNC]).await?;
     let (source, expected, _) = source().await?;
@@ -213,7 +213,7 @@ async fn a_migration_that_fails_marks_nothing_and_one_that_succeeds_marks_only_t
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_needs_only_the_documented_role_and_expires_old_versions_without_compacting() -> Result<()>
 {
-    let migrate = drydock_tests::manual::block("docs/operations/migrate-to-etcd.md", "by-hand")?;
+    let migrate = drydock_tests::manual::block("docs/operations/etcd.md", "by-hand")?;
     let members = Etcd::start(1, &[Etcd::NO_FSYNC, "--bcrypt-cost=4"]).await?;
     let (source, ..) = source().await?;
     source.start_again().await?;
@@ -253,7 +253,7 @@ async fn a_migration_needs_only_the_documented_role_and_expires_old_versions_wit
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_move_to_etcd_and_back_as_the_page_says() -> Result<()> {
-    let migrate = drydock_tests::manual::block("docs/operations/migrate-to-etcd.md", "by-hand")?;
+    let migrate = drydock_tests::manual::block("docs/operations/etcd.md", "by-hand")?;
     let back = block("back")?;
     let folder = tempfile::tempdir()?;
     let members = Etcd::start(1, &[Etcd::NO_FSYNC]).await?;

@@ -202,7 +202,7 @@ fn unreached(facts: &Facts) -> Finding {
     let (cause, fix) = explanation(facts).unwrap_or_else(|| {
         let fix = Fix::advice(
             "Let the control plane reach the controller's port on every node (firewall, NetworkPolicy), or change that \
-             port (Helm: controller.port): see docs/install/managed-clusters.md.",
+             port (Helm: controller.port): see docs/install/helm.md#managed-clusters.",
         );
         ("The webhook's configuration shows no fault.".to_owned(), fix)
     });
@@ -391,7 +391,7 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
             "Drydock's only server cannot move to another node: {cause}. After another program has drained the \
              server's node, further drains get no surges or hooks until that node returns."
         ),
-        Fix::advice("Use a volume that can move between nodes: see docs/operations/volume.md#change-the-storageclass. \
+        Fix::advice("Use a volume that can move between nodes: see docs/operations/backup-restore.md#change-the-storageclass. \
             Or run several servers: see docs/install/high-availability.md."),
     ).leaves_unprotected(true))
 }

@@ -8,7 +8,7 @@ use super::{Check, Facts, Finding, Fix};
 use crate::components::{component, main_container};
 use crate::controller::CONTROLLER;
 
-/// The controller's memory use in a cluster without pods, from `docs/reference/limits.md`.
+/// The controller's memory use in a cluster without pods, from `docs/reference/sizes.md`.
 const BASE_MIB: usize = 35;
 const KIB_PER_POD: usize = 6;
 /// The chart's default memory request. If the estimated use is no larger, there is no warning, even for a pod without a request.
@@ -41,6 +41,6 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
     (used > DEFAULT_MIB && requested < used / 2).then(|| Check("Controller").warning(
 format!("{CONTROLLER} requests {requested} MiB of memory, but needs about {used} MiB for {pods} pods. A node that \
     runs short of memory may evict the controller."),
-Fix::advice(&format!("Request {advised}Mi (Helm: controller.resources.requests.memory): see docs/reference/limits.md.")),
+Fix::advice(&format!("Request {advised}Mi (Helm: controller.resources.requests.memory): see docs/reference/sizes.md#cluster-size.")),
 ))
 }

@@ -183,7 +183,7 @@ fn blocked(facts: &Facts, network: &NetworkFacts, why: &str) -> Finding {
                 .to_owned(),
         );
         let fix = Fix::advice(
-            "Let the control plane reach Drydock's ports on every node (firewall, security group): see docs/install/requirements.md#network.",
+            "Let the control plane reach Drydock's ports on every node (firewall, security group): see docs/install/helm.md#network.",
         );
         // Only a warning: the control plane may route `pods/proxy` requests differently from webhook calls.
         return CHECK.warning(sentences.join(" "), fix).leaves_unprotected(true);

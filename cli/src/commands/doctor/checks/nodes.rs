@@ -84,7 +84,7 @@ pub(super) fn denied_cordon(facts: &Facts) -> Option<Finding> {
             dry run with your credentials: {denial}"),
         Fix::advice(
             "Exempt the service account drydock-controller from that policy. Otherwise only the bridge works, as on \
-             AKS Automatic: see docs/install/managed-clusters.md.",
+             AKS Automatic: see docs/install/helm.md#managed-clusters.",
         ),
     ))
 }

@@ -88,8 +88,7 @@ fn nodes(facts: &Facts) -> Finding {
     }
 }
 
-const ADD_CLASS: &str =
-    "Add such a StorageClass, or store Drydock's data in an existing etcd: see docs/install/requirements.md.";
+const ADD_CLASS: &str = "Add such a StorageClass, or store Drydock's data in an existing etcd: see docs/install/helm.md#requirements.";
 
 /// Checks that drydock-apiserver can get a volume. Also returns the Helm flags that the chosen storage needs.
 fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {

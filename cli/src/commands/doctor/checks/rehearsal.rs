@@ -328,7 +328,7 @@ fn full_store(outcome: &DryRunOutcome) -> Option<Finding> {
         }
         _ => {
             "Delete the EvictionRequests and other Drydock objects that you no longer need, or raise the server's \
-             --storage-object-bytes-limit: see docs/reference/limits.md#full-store."
+             --storage-object-bytes-limit: see docs/reference/sizes.md#full-store."
         }
     };
     Some(STORE.failed(

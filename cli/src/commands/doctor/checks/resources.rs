@@ -82,7 +82,7 @@ pub(super) fn check(facts: &Facts, found: &Prerequisites) -> Option<Finding> {
                 violations.join(" ")
             ),
             Fix::advice(
-                "Relax those limits, choose another namespace with -n, or set the chart's resources: see docs/install/requirements.md#resources.",
+                "Relax those limits, choose another namespace with -n, or set the chart's resources: see docs/install/helm.md#resources.",
             ),
         )
     })

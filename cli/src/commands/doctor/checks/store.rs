@@ -9,7 +9,7 @@ use super::{Check, ETCD, ETCD_CLIENT, Facts, Finding, Fix, SERVER};
 use crate::components;
 
 pub(super) const STORE: Check = Check("Store");
-const CHOOSE: &str = "Choose one store: see docs/operations/migrate-to-etcd.md#if-the-wrong-store-serves.";
+const CHOOSE: &str = "Choose one store: see docs/operations/etcd.md#if-the-wrong-store-serves.";
 
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let scaled_up = facts.workloads_of(SERVER).filter(|one| one.spec.replicas > 0);
@@ -32,7 +32,9 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         [] | [_] => None,
         _ => Some(STORE.warning(
             "More than one workload runs Drydock's server.",
-            Fix::advice("Repeat step 3 of docs/operations/migrate-to-etcd.md, or prune the StatefulSet."),
+            Fix::advice(
+                "Repeat step 3 of docs/operations/etcd.md#migrate-to-etcd, or prune the StatefulSet.",
+            ),
         )),
     }
 }

@@ -658,7 +658,7 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
             true,
             on(json!(["a"])),
             Warning,
-            "volume.md#change-the-storageclass",
+            "backup-restore.md#change-the-storageclass",
         ),
         (true, on(json!(["a", "b"])), Status::Ok, "is healthy."),
         (true, Value::Null, Status::Ok, "is healthy."),

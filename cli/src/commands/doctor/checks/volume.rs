@@ -14,7 +14,7 @@ use crate::components;
 use crate::output::abridged;
 use crate::terminal::quoted;
 
-const STEPS: &str = "docs/operations/volume.md#if-no-node-fits-the-volume";
+const STEPS: &str = "docs/operations/backup-restore.md#if-no-node-fits-the-volume";
 /// The names of the server's volumes in its pod.
 const DATA: &str = "data";
 const BACKUPS: &str = "backups";
@@ -153,7 +153,7 @@ fn fix(facts: &Facts, pod: &Pod, all: &[Unreachable<'_>]) -> Fix {
     // Print no command for etcd: members with empty volumes could form a new, empty cluster.
     if components::component(pod) == Some(ETCD) {
         return Fix::advice(&format!(
-            "{first} If the data is gone for good, see docs/operations/volume.md#an-etcd-member."
+            "{first} If the data is gone for good, see docs/operations/backup-restore.md#an-etcd-member."
         ));
     }
     let claims: Vec<_> = all

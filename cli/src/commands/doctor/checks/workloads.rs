@@ -186,7 +186,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
     }
     if is_on_unready_node(facts, pod) {
         let text = if components::component(pod) == Some(ETCD) {
-            "If the machine is gone for good, see docs/operations/volume.md#an-etcd-member. Otherwise start the node, or repair \
+            "If the machine is gone for good, see docs/operations/backup-restore.md#an-etcd-member. Otherwise start the node, or repair \
              its kubelet:"
         } else {
             "Start the node, or repair its kubelet:"
@@ -238,7 +238,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
         } else if components::component(pod) == Some(ETCD) {
             "Name an image of etcd that the nodes can pull (Helm: etcd.image), or correct the pull secret. Then replace the pod:"
         } else {
-            "Push the image (docs/install/images.md), or correct its name (Helm: image.registry, image.tag) or the \
+            "Push the image (docs/install/helm.md#build-the-images), or correct its name (Helm: image.registry, image.tag) or the \
              pull secret. Then replace the pod:"
         };
         let fix = facts.kubectl(text, &format!("delete pod {name}"));

@@ -1,5 +1,5 @@
 //! Protects Drydock's own pods in a drain, so that no drain leaves Drydock unable to finish or undo that drain. See
-//! `docs/concepts/own-pods.md`.
+//! `docs/install/high-availability.md#drydocks-own-pods`.
 //!
 //! [`inventory`] reads those pods, [`decisions`] says which may be evicted, and the planner says when. [`rescue`] helps such a
 //! pod if a maintenance keeps it from being scheduled or from starting.

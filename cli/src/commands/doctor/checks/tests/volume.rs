@@ -135,7 +135,7 @@ fn no_deletion_is_offered_while_the_data_may_be_within_reach() {
                 server(facts).metadata = typed::<Pod>(pod(ETCD)).metadata;
                 facts.workloads.as_mut().unwrap()[0].spec.template = typed(pod(ETCD));
             },
-            "volume.md#an-etcd-member",
+            "backup-restore.md#an-etcd-member",
         ),
     ];
     for (label, change, words) in rows {
