@@ -11,7 +11,7 @@ macro_rules! checks {
         /// What a finding is about. Match on this enum without a wildcard, so that a new variant is never treated as harmless by
         /// default.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-        #[expect(missing_docs, reason = "docs/reference/plugin.md describes them")]
+        #[expect(missing_docs, reason = "docs/reference/check.md describes them")]
         pub enum Check { $($name,)* }
 
         impl Check {
