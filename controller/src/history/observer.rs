@@ -187,8 +187,8 @@ impl Observer {
             fence: Arc::clone(&registry.fence),
             seen: Mutex::default(),
         });
-        metrics::expose(&this.context.metrics);
         let informers = &mut registry.informers;
+        metrics::expose(&this.context.metrics, &mut informers.namespaces);
         let own = Arc::clone(&this);
         informers.services.add_handler(move |change| {
             let Context { stores, clock, .. } = &*own.context;

@@ -6,8 +6,10 @@ use super::outcome::Outcome;
 use super::record::History;
 
 /// What an outage adds to the metrics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutageIncrement {
+    /// The namespace of its workload.
+    pub namespace: String,
     /// Its cause.
     pub cause: Outcome,
     /// Whether the outage itself is still to be counted.
@@ -30,6 +32,7 @@ impl History {
             harm.is_metering = harm.is_ongoing();
             harm.metered_seconds = counted.max(Some(total)).filter(|_| harm.is_metering);
             OutageIncrement {
+                namespace: harm.workload.namespace.clone(),
                 cause: harm.pod_outcome.outcome,
                 is_new: counted.is_none(),
                 seconds: total.saturating_sub(counted.unwrap_or_default()),

@@ -107,6 +107,38 @@ fn total(observer: &Observer, name: &str) -> u64 {
 }
 
 #[tokio::test]
+async fn a_namespace_has_a_series_before_its_first_outage_and_until_its_deletion() {
+    let (mut world, observer, clients) = World::database(&[("primary", selector("pod", PRIMARY))]);
+    let seconds = |namespace: &str| {
+        let series = format!(
+            "drydock_controller_namespace_outage_seconds_total{{workload_namespace=\"{namespace}\"}} "
+        );
+        let page = observer.context.metrics.render();
+        page.lines()
+            .find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok())
+    };
+    let namespace = |name: &str| typed(json!({"metadata": {"name": name}}));
+    for name in ["shop", "wiki"] {
+        world.replicas[0]
+            .0
+            .namespaces
+            .deliver(Event::Apply(namespace(name)));
+    }
+    assert_eq!(["shop", "wiki"].map(seconds), [Some(0), Some(0)]);
+    let mut recorder = recorder(&observer, &clients).await;
+    world.evict(PRIMARY, "primary");
+    world.pass(7, Some(&mut recorder)).await;
+    world.set(PRIMARY, "primary");
+    world.pass(3, Some(&mut recorder)).await;
+    assert_eq!(["shop", "wiki"].map(seconds), [Some(7), Some(0)]);
+    world.replicas[0]
+        .0
+        .namespaces
+        .deliver(Event::Delete(namespace("wiki")));
+    assert_eq!(["shop", "wiki"].map(seconds), [Some(7), None]);
+}
+
+#[tokio::test]
 async fn a_service_that_loses_its_last_endpoint_is_an_outage_of_the_workload() {
     let headless = json!({"selector": {"pod": PRIMARY}, "clusterIP": "None"});
     let (own, other) = (selector("pod", PRIMARY), selector("pod", "db-1"));
