@@ -107,6 +107,9 @@ admissionPolicies:
 surge:
   # Which workloads are surged. annotated: those that opt in. all: those that do not opt out. off: none.
   mode: annotated
+  # The Deployments and Argo Rollouts that opt in without an annotation, as NAMESPACE/NAME. A * matches any text. kubectl drydock check -o values
+  # proposes entries.
+  workloads: []
   # Before a surged pod without a preStop hook is evicted, Drydock takes it out of its Services for this many seconds, at most 5. With 0, the pod is
   # evicted at once.
   unreadyDelaySeconds: 2

@@ -21,7 +21,9 @@ use serde_json::{Map, Value, json};
 use crate::interceptors::{self, RuleSource};
 use crate::owner::ReplicaSetOwner;
 use crate::request_labels::RequestLabels;
-use crate::surge::{self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, SurgeMethod, SurgeMode};
+use crate::surge::{
+    self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, PodChoice, SurgeMethod, SurgeMode, WorkloadList,
+};
 use crate::temporary_requests::{EvictionAttempt, PodToRequest};
 use crate::workloads::Workloads;
 use crate::{budgets, pod_fields, pods};
@@ -179,6 +181,8 @@ impl DetachedOwners {
 pub struct SurgeRules {
     /// The controller's `--surge`.
     pub mode: SurgeMode,
+    /// The controller's `--surge-workloads`.
+    pub listed: WorkloadList,
     /// The workloads of the candidates.
     pub workloads: Workloads,
     /// The PVCs. Only those that are [exclusive](surge::is_exclusive) have to be included.
@@ -199,7 +203,6 @@ impl SurgeRules {
         let defaults = Some(&namespace.metadata);
         let deployment = workload.deployment.as_ref()?.with_defaults(defaults, None);
         let pod = json!({"metadata": candidate.template});
-        let is_named = surge::is_named_on(&pod);
         let built_in = [RuleSource {
             name: DEPLOYMENT_INTERCEPTOR,
             priority: 10_000,
@@ -218,7 +221,11 @@ impl SurgeRules {
             .iter()
             .all(|one| one.name != DEPLOYMENT_INTERCEPTOR);
         let owner = (candidate.kind, &workload.metadata);
-        let consent = surge::select(self.mode, is_named, has_other_controller, owner, defaults).ok()?;
+        let choice = PodChoice {
+            has_other_controller,
+            ..PodChoice::new(&candidate.template, surge::is_named_on(&pod))
+        };
+        let consent = surge::select((self.mode, &self.listed), choice, owner, defaults).ok()?;
         let no_labels = BTreeMap::new();
         let labels = candidate.template.labels.as_ref().unwrap_or(&no_labels);
         let all = self.budgets.iter();
@@ -437,6 +444,7 @@ mod tests {
             let deployment = web(&patch);
             let rules = SurgeRules {
                 mode,
+                listed: WorkloadList::default(),
                 workloads: Workloads::new(std::slice::from_ref(&deployment), &[], &[], &[]),
                 claims: typed(
                     json!([{"metadata": {"namespace": "shop", "name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"]}}]),

@@ -15,13 +15,15 @@ use serde_json::json;
 use crate::names::{MAX_NAME_BYTES, sanitized};
 use crate::resize::TemplateSize;
 use crate::surge::{
-    ArgoRollout, NoSurgeReason, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode, SurgeOptIn,
-    TemplateFacts,
+    ArgoRollout, NoSurgeReason, PodChoice, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode,
+    SurgeOptIn, TemplateFacts, WorkloadList,
 };
 use crate::{budgets, pod_fields, pods, role, shell, surge, trim};
 
 /// What the keys of Drydock's annotations have in common.
 const OWN_DOMAIN: &str = "coordination.k8s.io/";
+/// Helm's charts set this label even if another tool applies their manifests.
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// The labels and annotations by which deployment tools track their objects. The first match wins, so tools that run Helm are
 /// listed before Helm.
@@ -86,12 +88,14 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
 pub struct WorkloadSummary {
     /// The kind and the name, as kubectl writes them: `deployment/web`.
     pub(crate) name: String,
-    /// Its name, its namespace, its owners, and only the labels and annotations of Drydock and of [`TOOLS`].
+    /// Its name, its namespace, its owners, and only the labels and annotations of Drydock and of deployment tools.
     pub(crate) metadata: ObjectMeta,
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
     pub(crate) stateful_set: Option<surge::StatefulSet>,
     pub(crate) template_labels: Option<BTreeMap<String, String>>,
+    /// The pod template's surge annotation, if it has one.
+    template_annotations: Option<BTreeMap<String, String>>,
     /// Whether it controls another workload, and so [is a coordinator](PodFacts::is_coordinator).
     pub(crate) controls_workload: bool,
     pub(crate) template_size: TemplateSize,
@@ -146,7 +150,9 @@ impl From<&StatefulSet> for WorkloadSummary {
 impl WorkloadSummary {
     fn new(kind: &str, metadata: &ObjectMeta, replicas: Option<i32>, template: &PodTemplateSpec) -> Self {
         let is_read = |key: &str| {
-            key.contains(OWN_DOMAIN) || TOOLS.iter().any(|(tracking_key, _)| *tracking_key == key)
+            key.contains(OWN_DOMAIN)
+                || key == MANAGED_BY
+                || TOOLS.iter().any(|(tracking_key, _)| *tracking_key == key)
         };
         let metadata = ObjectMeta {
             name: metadata.name.clone(),
@@ -166,6 +172,9 @@ impl WorkloadSummary {
                 .metadata
                 .as_ref()
                 .and_then(|metadata| metadata.labels.clone()),
+            template_annotations: template.metadata.as_ref().and_then(|metadata| {
+                trim::entries(metadata.annotations.as_ref(), |key| key == SURGE_ANNOTATION)
+            }),
             controls_workload: false,
             template_size: template.spec.as_ref().map_or_default(TemplateSize::of),
             has_scheduling_gates: template
@@ -178,13 +187,26 @@ impl WorkloadSummary {
         }
     }
 
-    /// How the workload has opted in to surges, or why it has not, under the controller's `--surge` and `--surge-argo-rollouts`.
-    /// `None` for a StatefulSet.
+    /// The metadata of the pod template, as far as it concerns an opt-in.
+    pub(crate) fn template_metadata(&self) -> ObjectMeta {
+        ObjectMeta {
+            annotations: self.template_annotations.clone(),
+            ..ObjectMeta::default()
+        }
+    }
+
+    /// Whether the workload and its pod template opt in or out.
+    fn own_opt_in(&self) -> Option<bool> {
+        surge::joint_opt_in(&self.template_metadata(), &self.metadata)
+    }
+
+    /// How the workload has opted in to surges, or why it has not, under the controller's `--surge`, `--surge-workloads` and
+    /// `--surge-argo-rollouts`. `None` for a StatefulSet.
     pub(crate) fn surge_opt_in(
         &self,
-        mode: SurgeMode,
+        (mode, listed): (SurgeMode, &WorkloadList),
         surges_rollouts: bool,
-        is_named_on_pod: bool,
+        pod: PodChoice<'_>,
         namespace: Option<&ObjectMeta>,
     ) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
         let kind = self.deployment.as_ref()?.kind;
@@ -193,20 +215,36 @@ impl WorkloadSummary {
                 Err(NoSurgeReason::RolloutsOff)
             }
             ReplicaSetOwner::Rollout | ReplicaSetOwner::Deployment => {
-                surge::select(mode, is_named_on_pod, false, (kind, &self.metadata), namespace)
+                surge::select((mode, listed), pod, (kind, &self.metadata), namespace)
             }
         })
     }
 
-    /// Why no surge is advised for the workload even if it would keep a replica ready, as a clause.
-    pub(crate) fn why_no_surge_is_advised(&self) -> Option<&'static str> {
+    /// Whether a deployment tool or an operator manages the workload. Git could not take back a `kubectl annotate`.
+    pub(crate) fn is_managed(&self) -> bool {
+        let mut labels = self.metadata.labels.iter();
+        owner(&self.metadata).is_some() || labels.any(|all| all.contains_key(MANAGED_BY))
+    }
+
+    pub(crate) fn has_owner(&self) -> bool {
+        self.metadata.owner_references.iter().flatten().next().is_some()
+    }
+
+    /// Why no surge is advised for the workload even if it would keep a replica ready, as a clause. `needs_edit` says whether the
+    /// surge needs a change of the workload, which an entry in `surge.workloads` does not.
+    pub(crate) fn why_no_surge_is_advised(&self, needs_edit: bool) -> Option<&'static str> {
         if self.is_data_store {
             Some("the workload looks like a data store, whose second pod would answer from data of its own")
-        } else if self.metadata.owner_references.iter().flatten().next().is_some() {
+        } else if needs_edit && self.has_owner() {
             Some("the workload's owner may revert the change")
         } else {
             None
         }
+    }
+
+    /// The entry of `surge.workloads` that opts this workload in, unless [no surge is advised](Self::why_no_surge_is_advised).
+    pub(crate) fn opt_in_entry(&self) -> Option<String> {
+        WorkloadList::entry_for(&self.metadata).filter(|_| self.why_no_surge_is_advised(false).is_none())
     }
 
     /// The command that opts the workload in to surges. It leaves the pod template alone, so no pod restarts. It lacks
@@ -224,7 +262,7 @@ impl WorkloadSummary {
             self.metadata.namespace.as_deref()?,
         );
         let is_offered = surge::annotation(&self.metadata, SURGE_ANNOTATION).is_none()
-            && self.why_no_surge_is_advised().is_none()
+            && self.why_no_surge_is_advised(true).is_none()
             && [name, namespace].into_iter().all(shell::can_print);
         let (object, namespace) = (
             shell::quoted(&format!("{resource}/{name}")),
@@ -281,7 +319,7 @@ impl WorkloadSummary {
     /// ruled out, for example, if it has a PVC, since two pods would write to the same volume. A data store is ruled out because
     /// a second pod would answer from data of its own.
     fn can_grow(&self) -> bool {
-        let has_opted_out = surge::opt_in(&self.metadata) == Ok(Some(false));
+        let has_opted_out = self.own_opt_in() == Some(false);
         self.deployment.as_ref().is_some_and(|one| {
             !one.is_recreated
                 && one.max_surge > 0
@@ -296,7 +334,7 @@ impl WorkloadSummary {
     /// Whether the workload's settings show that it supports several replicas. Many programs, such as a backup controller, must
     /// run as a single instance.
     pub(crate) fn supports_replicas(&self) -> bool {
-        self.allows_second_writer() || surge::opt_in(&self.metadata) == Ok(Some(true))
+        self.allows_second_writer() || self.own_opt_in() == Some(true)
     }
 
     /// See [`surge::allows_second_writer`].
@@ -427,6 +465,9 @@ impl Workloads {
                 facts.template = deployment.template.clone();
                 workload.is_data_store = other.is_data_store;
                 workload.has_scheduling_gates = other.has_scheduling_gates;
+                workload
+                    .template_annotations
+                    .clone_from(&other.template_annotations);
                 workload.template_size = other.template_size.clone();
             }
             // Drop the template's labels. They serve to detect an operator that manages a PDB by adding the PDB's label to

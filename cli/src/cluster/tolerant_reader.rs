@@ -10,7 +10,7 @@ use std::time::Duration;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::preflight::Webhook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
-use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode};
+use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode, WorkloadList};
 use drydock_drain::trim;
 use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use k8s_openapi::Resource as _;
@@ -50,6 +50,8 @@ pub(crate) struct TolerantReader<'a> {
     pub(crate) is_surge_assumed: Cell<bool>,
     /// The leading controller's `--surge-timeout`. Set by `controller_settings`.
     pub(crate) surge_timeout: Cell<Option<Duration>>,
+    /// The leading controller's `--surge-workloads`, if it is known. `controller_settings` keeps a list that is set already.
+    pub(crate) surge_workloads: RefCell<Option<WorkloadList>>,
 }
 
 impl<'a> TolerantReader<'a> {
@@ -60,6 +62,7 @@ impl<'a> TolerantReader<'a> {
             covers_cluster: false,
             is_surge_assumed: Cell::new(false),
             surge_timeout: Cell::new(None),
+            surge_workloads: RefCell::default(),
         }
     }
 
@@ -230,6 +233,7 @@ impl<'a> TolerantReader<'a> {
             {
                 self.surge_timeout
                     .set(surge::timeout(&lease.metadata).ok().flatten());
+                self.set_surge_workloads(WorkloadList::published(&lease.metadata));
                 let annotations = lease.metadata.annotations.unwrap_or_default();
                 let is_on = |key: &str| annotations.get(key).is_some_and(|on| on == "true");
                 return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));
@@ -240,7 +244,22 @@ impl<'a> TolerantReader<'a> {
             "the controller's --surge",
             format!("assuming {}", SurgeMode::Annotated),
         );
+        self.set_surge_workloads(None);
         (SurgeMode::Annotated, false, true)
+    }
+
+    pub(crate) fn surge_workloads(&self) -> Option<WorkloadList> {
+        self.surge_workloads.borrow().clone()
+    }
+
+    /// Sets the installed list, unless another has taken its place. `None` means that it cannot be read.
+    pub(crate) fn set_surge_workloads(&self, installed: Option<WorkloadList>) {
+        let mut list = self.surge_workloads.borrow_mut();
+        *list = list.take().or(installed);
+        if list.is_none() {
+            self.unread()
+                .explain("the chart's surge.workloads", "assuming no entries");
+        }
     }
 }
 

@@ -98,6 +98,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         );
         facts.workloads = workloads?;
         (facts.surge, _, facts.surges_rollouts) = settings;
+        facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     }
     // An interceptor's last heartbeat may be in any request, so list the requests of all namespaces. If that is forbidden, list
     // those of the pod's namespace.

@@ -188,7 +188,10 @@ impl LeavingPod {
                 // Do not use the request: after a relist it shows its present state, not what had been done when the pod left.
                 self.admit_reason.unwrap_or_default().into()
             } else {
-                self.pod_outcome(stores, replicas, allowed)
+                PodOutcome {
+                    opted_in_by: replicas.opt_in(&self.pod),
+                    ..self.pod_outcome(stores, replicas, allowed)
+                }
             },
         })
     }

@@ -23,6 +23,9 @@
 {{- if and .Values.bridge.deadline (ne .Values.bridge.deadline "auto") (not (include "drydock.bridge" .)) }}
   {{- fail "bridge.deadline needs the bridge: set bridge.mode=drains, or empty bridge.deadline to turn the bridge off" }}
 {{- end }}
+{{- if gt (join "," .Values.surge.workloads | len) 100000 }}
+  {{- fail "surge.workloads has more than 100000 characters: shorten it with *" }}
+{{- end }}
 {{- range .Values.noticeTaints }}
   {{- if has . (list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable") }}
     {{- fail (printf "noticeTaints may not have %s: a short outage would evict the pods that tolerate it in order to stay" .) }}

@@ -54,7 +54,7 @@ pub use self::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
 use crate::interceptors::HeartbeatPolicy;
 use crate::node_drain::deadlines;
 use crate::returned_pods::was_evicted_long_ago;
-use crate::surge::{Detachment, SurgeMode};
+use crate::surge::{Detachment, SurgeMode, WorkloadList};
 use crate::times::timestamp;
 use crate::workloads::Workloads;
 use crate::{phrases, pod_fields, pods, taints};
@@ -108,6 +108,7 @@ impl Facts<'_> {
 /// The other objects that a pod's explanation uses, as far as the user may read them. The caller may leave a field empty if no
 /// explained pod needs it.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RelatedObjects {
     /// The pods of the pod's namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
@@ -119,8 +120,12 @@ pub struct RelatedObjects {
     pub workloads: Workloads,
     /// The PVCs of the pod's namespace. Needed only for a pod of a Deployment or an Argo Rollout that mounts one.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// The controller's `--surge`. This field and the next two are needed only for a pod of a Deployment or an Argo Rollout.
+    /// The controller's `--surge`. This field and the next four are needed only for a pod of a Deployment or an Argo Rollout.
     pub surge: SurgeMode,
+    /// The controller's `--surge-workloads`.
+    pub surge_workloads: WorkloadList,
+    /// Whether the controller's flags could not be read, and are assumed.
+    pub is_surge_assumed: bool,
     /// The controller's `--surge-argo-rollouts`.
     pub surges_rollouts: bool,
     /// The pod's Namespace, and possibly others.
@@ -243,6 +248,9 @@ pub struct Explanation {
     /// The pod's do-not-evict annotations for other programs, such as node autoscalers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub habits: Vec<String>,
+    /// How the pod's workload has opted in to surges, or that this is unknown, as a sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub opt_in: Option<String>,
     /// What a person can do.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,
@@ -334,6 +342,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         habits: facts
             .pod
             .map_or_else(Vec::new, pod_fields::do_not_evict_annotations),
+        opt_in: None,
         advice: Vec::new(),
     };
     explanation.forget_past_obstacles();
@@ -357,6 +366,7 @@ fn with_advice(facts: &Facts<'_>, mut explanation: Explanation) -> Explanation {
         explanation.state,
         PodEvictionState::Terminating | PodEvictionState::Evicted | PodEvictionState::LeftAlone
     ) {
+        explanation.opt_in = no_surge::opt_in_source(facts);
         let of_drainer = other_drainer::advice(facts, &explanation);
         let of_workload = no_surge::advice(facts, &explanation);
         explanation

@@ -12,8 +12,8 @@ use super::{Explanation, Facts, opt_in, scheduling};
 use crate::empty_dirs::likely_content;
 use crate::local_data::VolumeContent;
 use crate::surge::{
-    self, ALWAYS, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, NoSurgeReason, PodFacts, SURGE_ANNOTATION,
-    SurgeMethod, SurgeMode, SurgeOptIn, Topology,
+    self, ALWAYS, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, NoSurgeReason, PodChoice, PodFacts,
+    SURGE_ANNOTATION, SurgeMethod, SurgeMode, SurgeOptIn, Topology,
 };
 use crate::workloads::{WorkloadSummary, owner};
 use crate::{budgets, karpenter, pod_fields, role, shell};
@@ -36,7 +36,33 @@ fn consent(
         (related.surge, related.surges_rollouts)
     };
     let is_named = surge::is_named_on(&json!({"metadata": pod.metadata}));
-    workload.surge_opt_in(mode, surges_rollouts, is_named, namespace)
+    let choice = PodChoice::new(&pod.metadata, is_named);
+    workload.surge_opt_in(
+        (mode, &related.surge_workloads),
+        surges_rollouts,
+        choice,
+        namespace,
+    )
+}
+
+/// A sentence that names the source of the workload's opt-in, or says that it is unknown.
+pub(super) fn opt_in_source(facts: &Facts<'_>) -> Option<String> {
+    let pod = facts
+        .pod
+        .filter(|pod| !role::is_worker_of_workload(&pod.metadata))?;
+    // A request shows that the workload had opted in, but not how.
+    let present = Facts {
+        request: None,
+        ..*facts
+    };
+    match consent(&present, pod, facts.related.workloads.of(pod)?)? {
+        Ok(source) => Some(format!("Opted in by {source}.")),
+        Err(NoSurgeReason::NotAnnotated(_)) if facts.related.is_surge_assumed => Some(
+            "Not checked: whether the chart's surge.workloads opts the workload in. The controller's Lease cannot be read."
+                .to_owned(),
+        ),
+        Err(_) => None,
+    }
 }
 
 /// The inputs of the surge rules that do not change during a drain.
@@ -82,7 +108,7 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
 /// Why this opt-in, together with a rolling update, is not advised, as a clause: it may do harm, or would not free the pod.
 fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: SurgeOptIn) -> Option<String> {
     let (pod, mut deployment) = (facts.pod?, workload.deployment.clone()?);
-    deployment.is_recreated = false;
+    let needs_edit = std::mem::take(&mut deployment.is_recreated);
     let mut present = lasting_facts(facts, pod, workload, &deployment);
     let pdbs = budgets::of_pod(pod, facts.budgets);
     present.allows_second_writer |= !consent.is_guarded();
@@ -105,7 +131,7 @@ fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: Surge
         .any(|status| status.current_healthy < status.desired_healthy);
     let why = match (
         surge::method(consent, &deployment, &present),
-        workload.why_no_surge_is_advised(),
+        workload.why_no_surge_is_advised(needs_edit),
     ) {
         (_, Some(harm)) if consent.is_guarded() => harm,
         _ if likely_content(pod) == Some(VolumeContent::Data) => {

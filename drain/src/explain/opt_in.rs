@@ -23,22 +23,22 @@ pub(super) fn missing(
     if let Some(why) = objection {
         return vec![text_only(format!("{cause} No opt-in is proposed, since {why}."))];
     }
-    let Some(command) = workload.opt_in_command() else {
-        return vec![text_only(cause)];
-    };
-    let text = format!("{cause} If two instances may run at once, opt in. No pod restarts:");
-    let mut advice = vec![with_command(text, command)];
+    let lead = format!("{cause} If two instances may run at once,");
+    let entry = workload.opt_in_entry().filter(|_| workload.is_managed());
+    let mut advice = vec![match (entry, workload.opt_in_command()) {
+        (Some(entry), _) => text_only(format!(
+            "{lead} add {entry} to surge.workloads in the values of Drydock's chart."
+        )),
+        (None, Some(command)) => with_command(format!("{lead} opt in. No pod restarts:"), command),
+        (None, None) => return vec![text_only(cause)],
+    }];
     advice.extend(after_annotation(facts, explanation));
     advice
 }
 
 /// The steps that follow the advice to annotate the workload.
 pub(super) fn after_annotation(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
-    new_request(
-        facts,
-        explanation,
-        "The annotation does not affect this eviction, so next",
-    )
+    new_request(facts, explanation, "That does not affect this eviction, so next")
 }
 
 /// The advice for a workload that has opted in since its pod's request was created.

@@ -301,6 +301,9 @@ impl History {
         if departure.has_operator && !departure.is_task && departure.impact.down_since.is_none() {
             drain.operated.insert(departure.workload.to_string());
         }
+        if let (WorkloadEffect::Replaced, Some(source)) = (effect, departure.outcome.opted_in_by) {
+            *drain.surged_pods.entry(source).or_default() += 1;
+        }
         if !effect.is_harm() {
             drain.tally(effect).ids.insert(departure.workload.id());
             return;

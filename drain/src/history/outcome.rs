@@ -13,6 +13,7 @@ use crate::leaves_last::describe_past_wait;
 use crate::node_drain::deadlines;
 use crate::phrases::InterceptorOutcome;
 use crate::pods::is_application_interceptor;
+use crate::surge::SurgeOptIn;
 
 /// How much of an interceptor's message is kept.
 const MAX_MESSAGE_BYTES: usize = 200;
@@ -190,6 +191,9 @@ pub struct PodOutcome {
     /// messages, so the text is untrusted.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// How the pod's workload had opted in to surges, if it had.
+    #[serde(rename = "optedInBy", skip_serializing_if = "Option::is_none")]
+    pub opted_in_by: Option<SurgeOptIn>,
 }
 
 impl From<Outcome> for PodOutcome {
@@ -276,6 +280,7 @@ impl PodOutcome {
             hook,
             is_interceptor: is_interceptor && hook != HookResult::None,
             message: excerpt::cut(message, MAX_MESSAGE_BYTES).into_owned(),
+            opted_in_by: None,
         }
     }
 

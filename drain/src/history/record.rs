@@ -14,6 +14,7 @@ use super::outcome::PodOutcome;
 use super::stop::DrainerStop;
 use super::store_loss::HookInventory;
 use super::workload::WorkloadRef;
+use crate::surge::SurgeOptIn;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -102,6 +103,9 @@ pub struct DrainRecord {
     /// several effects, and be in `harms` too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tallies: BTreeMap<WorkloadEffect, WorkloadTally>,
+    /// How many pods were replaced before they left, by the source of their opt-in.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub surged_pods: BTreeMap<SurgeOptIn, usize>,
     /// The workloads that suffered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harms: Vec<Harm>,

@@ -25,7 +25,7 @@ use super::report::FindingCollector;
 use super::scope::{SchedulingOrder, SimulatedDrain};
 use super::serving::key;
 pub use super::upgrade::{
-    DrainerKind, EffectMessage, Outages, UpgradeEffect, UpgradePrediction, UpgradeScenario,
+    DrainerKind, EffectMessage, Outages, Proposal, UpgradeEffect, UpgradePrediction, UpgradeScenario,
     WorkloadPrediction,
 };
 pub use super::upgrader::BridgeSettings;
@@ -107,6 +107,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
         effects.add_evicted(&plain_walk);
         effects.add_evicted(&our_walk);
         effects.add_empty_dirs(pods, &without_bridge);
+        effects.add_opt_ins(pods);
         lost.count(
             &cluster,
             packed,

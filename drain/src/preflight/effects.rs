@@ -24,6 +24,7 @@ use crate::explain::is_drydock;
 use crate::interceptors::ProtectionLift;
 use crate::plan::{DrainRules, Protection};
 use crate::pods::PodProfile;
+use crate::surge::SurgeOptIn;
 use crate::{budgets, names, pod_fields, pods};
 
 /// The namespace and name of a workload.
@@ -63,6 +64,7 @@ pub(super) struct EffectCollector<'a> {
     unprobed: BTreeSet<Key>,
     /// The workloads with emptyDir volumes, and whether those block Drydock's own drain.
     empty_dirs: BTreeMap<Key, bool>,
+    opt_ins: BTreeMap<Key, SurgeOptIn>,
     pub(super) assumptions: BTreeSet<Assumption>,
     pub(super) has_autoscaler: bool,
 }
@@ -75,6 +77,7 @@ impl<'a> EffectCollector<'a> {
             all: BTreeMap::new(),
             unprobed: BTreeSet::new(),
             empty_dirs: BTreeMap::new(),
+            opt_ins: BTreeMap::new(),
             has_autoscaler: has_autoscaler(cluster.facts),
             assumptions: cluster
                 .webhooks
@@ -107,6 +110,15 @@ impl<'a> EffectCollector<'a> {
                 let is_protected = rules.protections(&profile).any(|one| one == Protection::EmptyDir)
                     && self.cluster.interceptors.of(found).lift != ProtectionLift::Lifted;
                 *self.empty_dirs.entry(self.key(pod)).or_default() |= is_protected;
+            }
+        }
+    }
+
+    /// Records how the workloads of a node's pods have opted in to surges.
+    pub(super) fn add_opt_ins(&mut self, pods: &[&ParsedPod]) {
+        for found in pods {
+            if let Some(Ok(source)) = self.cluster.facts.surge_opt_in(found) {
+                self.opt_ins.insert(self.key(&found.pod), source);
             }
         }
     }
@@ -270,7 +282,9 @@ impl<'a> EffectCollector<'a> {
                 protected: self.empty_dirs.values().filter(|blocks| **blocks).count(),
             });
         }
-        let workloads = self.all.into_iter().map(|((namespace, name), effects)| {
+        let workloads = self.all.into_iter().map(|(key, effects)| {
+            let opted_in_by = self.opt_ins.get(&key).copied();
+            let (namespace, name) = key;
             let findings: Vec<_> = effects
                 .into_iter()
                 .map(|(effect, nodes)| UpgradeEffect { nodes, ..*effect })
@@ -282,7 +296,8 @@ impl<'a> EffectCollector<'a> {
                 drydock: UpgradeOutcome::Unharmed,
                 after_opt_in: UpgradeOutcome::Unharmed,
                 outages: Outages::default(),
-                opt_in_command: None,
+                opted_in_by,
+                proposal: None,
                 findings,
             };
             workload.conclude();

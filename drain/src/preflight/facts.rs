@@ -19,8 +19,8 @@ use serde::Deserialize;
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::{PackedPod, PodSummary};
 use crate::placement::Volumes;
-use crate::surge::{Deployment, NoSurgeReason, SurgeMode, SurgeOptIn};
-use crate::workloads::Workloads;
+use crate::surge::{Deployment, NoSurgeReason, PodChoice, SurgeMode, SurgeOptIn, WorkloadList};
+use crate::workloads::{WorkloadSummary, Workloads};
 use crate::{operators, pod_fields, role};
 
 /// A validating or a mutating webhook.
@@ -90,6 +90,8 @@ pub struct ClusterFacts {
     pub own_pods: Vec<Pod>,
     /// The controller's `--surge`.
     pub surge: SurgeMode,
+    /// The controller's `--surge-workloads`.
+    pub surge_workloads: WorkloadList,
     /// The controller's `--surge-timeout`, if it is known.
     pub surge_timeout: Option<Duration>,
     /// Whether `surge` is an assumption, since the controller's flag could not be read. False if `check` assumes the chart's
@@ -119,8 +121,23 @@ impl ClusterFacts {
             .workloads
             .of(&found.pod)
             .filter(|_| !role::is_worker_of_workload(&found.pod.metadata))?;
-        let namespace = self.namespace(&found.pod).map(|one| &one.metadata);
-        workload.surge_opt_in(self.surge, self.surges_rollouts, found.names_surge(), namespace)
+        self.opt_in_of(workload, PodChoice::new(&found.pod.metadata, found.names_surge()))
+    }
+
+    /// The same for a workload and one of its pods, or its pod template.
+    pub(super) fn opt_in_of(
+        &self,
+        workload: &WorkloadSummary,
+        pod: PodChoice<'_>,
+    ) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
+        let namespace = workload.metadata.namespace.as_deref().unwrap_or_default();
+        let namespace = self.namespaces.get(namespace).map(|one| &one.metadata);
+        workload.surge_opt_in(
+            (self.surge, &self.surge_workloads),
+            self.surges_rollouts,
+            pod,
+            namespace,
+        )
     }
 
     /// The pod's Deployment or Argo Rollout, if surges are enabled for that workload. The namespace's `max-surge` annotation is

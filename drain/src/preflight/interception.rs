@@ -69,7 +69,7 @@ impl<'a> InterceptorIndex<'a> {
         let is_paced = facts.workloads.of(pod).is_some_and(|workload| {
             facts.surge != SurgeMode::Off
                 && workload.deployment.is_none()
-                && surge::opt_in(&workload.metadata) == Ok(Some(true))
+                && surge::joint_opt_in(&pod.metadata, &workload.metadata) == Some(true)
         });
         let name = match facts.surge_opt_in(found) {
             Some(Ok(_)) => Some(DEPLOYMENT_INTERCEPTOR),

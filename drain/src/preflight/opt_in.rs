@@ -1,6 +1,6 @@
 //! Finds the workloads that would neither block an upgrade nor go down, if they opted in to surges.
 //!
-//! Nothing here judges a workload by rules of its own. The upgrade is predicted again, as if the proposed commands had been run,
+//! Nothing here judges a workload by rules of its own. The upgrade is predicted again, as if the proposed workloads had opted in,
 //! so the promise is what `kubectl drydock check` says afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,18 +13,19 @@ use super::facts::ClusterFacts;
 use super::outcome::UpgradeOutcome;
 use super::report::SurgeChange;
 use super::surge_advice::{self, Changes, Key, trial};
-use super::upgrade::{DrainerKind, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction};
+use super::upgrade::{
+    DrainerKind, Proposal, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
+};
 use crate::checks::Check;
 
 /// How often the upgrade is predicted again at most. Each round drops the workloads that an opt-in has not helped, which can
 /// change the room that is left for the others. One or two rounds are the rule.
 const MAX_ROUNDS: usize = 5;
 
-/// The command that opts in a workload, by the workload's namespace and name.
-type Commands = BTreeMap<Key, String>;
+type Proposals = BTreeMap<Key, Proposal>;
 
-/// Adds the advice to opt in to `present`, the prediction for `facts`. Unless that is for a NodeRollout, also adds the commands
-/// that opt workloads in, and the outcomes after those commands. `facts` is unchanged afterwards.
+/// Adds the advice to opt in to `present`, the prediction for `facts`. Unless that is for a NodeRollout, also proposes
+/// workloads, and adds the outcomes after their opt-ins. `facts` is unchanged afterwards.
 pub fn propose(
     facts: &mut ClusterFacts,
     scenario: &UpgradeScenario,
@@ -32,21 +33,17 @@ pub fn propose(
     present: &mut UpgradePrediction,
 ) {
     if !scenario.is_rollout {
-        add_commands(facts, scenario, now, present);
+        add_proposals(facts, scenario, now, present);
     }
     let mut changes = Changes::new();
-    for workload in present
-        .workloads
-        .iter()
-        .filter(|one| one.opt_in_command.is_none())
-    {
+    for workload in present.workloads.iter().filter(|one| one.proposal.is_none()) {
         let noted = workload.findings.iter().filter(|one| !one.is_accepted);
-        // The commands have had their own trial.
+        // The proposals have had their own trial.
         let untried = noted.filter_map(|one| one.surge_change).max();
         let untried = untried.filter(|change| scenario.is_rollout || *change != SurgeChange::OnlyOptIn);
         changes.extend(untried.map(|change| (key(workload), change)));
     }
-    changes.retain(|key, _| surge_advice::is_worth_trying(facts, key));
+    changes.retain(|key, change| surge_advice::is_worth_trying(facts, key, *change));
     let mut helped = BTreeSet::new();
     if !changes.is_empty() {
         let after = trial(facts, &changes, |facts| predict(facts, scenario, now));
@@ -54,7 +51,7 @@ pub fn propose(
     }
     for workload in &mut present.workloads {
         let own = key(workload);
-        let confirmed = match workload.opt_in_command {
+        let confirmed = match workload.proposal {
             Some(_) => Some(SurgeChange::OnlyOptIn),
             None => changes.get(&own).copied().filter(|_| helped.contains(&own)),
         };
@@ -75,34 +72,34 @@ pub fn propose(
     }
 }
 
-fn add_commands(
+fn add_proposals(
     facts: &mut ClusterFacts,
     scenario: &UpgradeScenario,
     now: Timestamp,
     present: &mut UpgradePrediction,
 ) {
     let candidates = present.workloads.iter();
-    let mut commands: Commands = candidates
-        .filter_map(|one| Some((key(one), command(facts, one)?)))
+    let mut proposals: Proposals = candidates
+        .filter_map(|one| Some((key(one), proposal(facts, one)?)))
         .collect();
     for _ in 0..MAX_ROUNDS {
-        if commands.is_empty() {
+        if proposals.is_empty() {
             return;
         }
-        let changes = commands.keys().map(|key| (key.clone(), SurgeChange::OnlyOptIn));
+        let changes = proposals.keys().map(|key| (key.clone(), SurgeChange::OnlyOptIn));
         let after = trial(facts, &changes.collect(), |facts| predict(facts, scenario, now));
         let mut is_final = true;
         for one in after.workloads.iter().filter(|one| !is_helped(one)) {
             // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
-            is_final &= commands.remove(&key(one)).is_none() || same_workload(present, one) == Some(one);
+            is_final &= proposals.remove(&key(one)).is_none() || same_workload(present, one) == Some(one);
         }
         // A further surge can take the room in a quota that another workload of the namespace needs for its own.
         let worsened = after.workloads.iter().filter(|one| is_worsened(present, one));
         let crowded: BTreeSet<_> = worsened.map(|one| &one.namespace).collect();
-        let before = commands.len();
-        commands.retain(|(namespace, _), _| !crowded.contains(namespace));
-        if is_final && commands.len() == before && !commands.is_empty() {
-            return add_promise(present, after, commands);
+        let before = proposals.len();
+        proposals.retain(|(namespace, _), _| !crowded.contains(namespace));
+        if is_final && proposals.len() == before && !proposals.is_empty() {
+            return add_promise(present, after, proposals);
         }
     }
 }
@@ -124,14 +121,21 @@ fn is_harmed(workload: &WorkloadPrediction) -> bool {
     counted.any(|one| one.outcome != UpgradeOutcome::Unharmed && one.doubt.is_none())
 }
 
-/// The command for a workload that is harmed and has not opted in. One with an invalid or misplaced annotation gets none, since
+/// The proposal for a workload that is harmed and has not opted in. One with an invalid or misplaced annotation gets none, since
 /// its owner may have meant to opt out.
-fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String> {
+fn proposal(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<Proposal> {
     if !is_harmed(workload) || has(workload, Check::InvalidAnnotation) {
         return None;
     }
     let summary = facts.workloads.get(&workload.namespace, &workload.name)?;
-    surge_advice::lacks_opt_in(facts, &key(workload)).then(|| summary.opt_in_command())?
+    let (entry, command) = (summary.opt_in_entry(), summary.opt_in_command());
+    let is_offered =
+        (entry.is_some() || command.is_some()) && surge_advice::lacks_opt_in(facts, &key(workload));
+    is_offered.then(|| Proposal {
+        entry,
+        command,
+        is_managed: summary.is_managed(),
+    })
 }
 
 fn same_workload<'a>(
@@ -158,7 +162,7 @@ fn is_helped(workload: &WorkloadPrediction) -> bool {
 }
 
 /// Copies the outcomes from `after`, with the warnings and the assumptions on which they depend.
-fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut commands: Commands) {
+fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut proposals: Proposals) {
     present.doubts.extend(after.doubts);
     let mut promised: BTreeMap<_, _> = after.workloads.into_iter().map(|one| (key(&one), one)).collect();
     for workload in &mut present.workloads {
@@ -166,8 +170,8 @@ fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut co
             continue;
         };
         (workload.after_opt_in, workload.outages.after_opt_in) = (promised.drydock, promised.outages.drydock);
-        workload.opt_in_command = commands.remove(&key(workload));
-        if workload.opt_in_command.is_some() {
+        workload.proposal = proposals.remove(&key(workload));
+        if workload.proposal.is_some() {
             let is_caveat = |one: &UpgradeEffect| {
                 one.with == DrainerKind::Drydock && one.check == Check::NoReadinessProbe
             };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::facts::ClusterFacts;
 use super::report::{Finding, Severity, SurgeChange};
 use crate::checks::Check;
-use crate::surge::{NoSurgeReason, SURGE_ANNOTATION};
+use crate::surge::{NoSurgeReason, PodChoice, SURGE_ANNOTATION};
 use crate::workloads::WorkloadSummary;
 
 /// The namespace and name of a workload.
@@ -46,22 +46,28 @@ pub(super) fn trial<T>(
 }
 
 /// Whether a change of the workload may be advised, if its trial succeeds.
-pub(super) fn is_worth_trying(facts: &ClusterFacts, (namespace, name): &Key) -> bool {
-    let workload = facts.workloads.get(namespace, name);
-    workload.is_some_and(|one| one.deployment.is_some() && one.why_no_surge_is_advised().is_none())
+pub(super) fn is_worth_trying(facts: &ClusterFacts, (namespace, name): &Key, change: SurgeChange) -> bool {
+    let (workload, needs_edit) = (
+        facts.workloads.get(namespace, name),
+        change != SurgeChange::OnlyOptIn,
+    );
+    workload.is_some_and(|one| one.deployment.is_some() && one.why_no_surge_is_advised(needs_edit).is_none())
 }
 
 pub(super) fn lacks_opt_in(facts: &ClusterFacts, (namespace, name): &Key) -> bool {
-    let metadata = facts.namespaces.get(namespace).map(|one| &one.metadata);
     let workload = facts.workloads.get(namespace, name);
     let opt_in =
-        workload.and_then(|one| one.surge_opt_in(facts.surge, facts.surges_rollouts, false, metadata));
+        workload.and_then(|one| facts.opt_in_of(one, PodChoice::new(&one.template_metadata(), false)));
     matches!(opt_in, Some(Err(NoSurgeReason::NotAnnotated(_))))
 }
 
 /// The remedy for a finding of this check, once a trial has confirmed the change.
 pub(super) fn remedy(facts: &ClusterFacts, key: &Key, change: SurgeChange, check: Check) -> &'static str {
+    let workload = facts.workloads.get(&key.0, &key.1);
     match (change, lacks_opt_in(facts, key)) {
+        (SurgeChange::OnlyOptIn, _) if workload.is_some_and(WorkloadSummary::is_managed) => {
+            "If two instances may run at once, add the workload to surge.workloads in the values of Drydock's chart."
+        }
         (SurgeChange::OnlyOptIn, _) if check == Check::BudgetNever => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
                 Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime."
@@ -95,7 +101,7 @@ pub(super) fn explain_refusal(
     let why = facts
         .workloads
         .get(namespace, name)
-        .and_then(WorkloadSummary::why_no_surge_is_advised);
+        .and_then(|one| one.why_no_surge_is_advised(false));
     let why = why.unwrap_or("a simulation does not confirm that it helps");
     *message = format!("{message} No opt-in is proposed, since {why}.");
     *cause = format!("{cause}; no opt-in is proposed, since {why}");
@@ -135,7 +141,7 @@ pub(super) fn for_drain(
                 .filter_map(|key| Some((key, finding.surge_change?))),
         );
     }
-    changes.retain(|key, _| is_worth_trying(facts, key));
+    changes.retain(|key, change| is_worth_trying(facts, key, *change));
     let after = if changes.is_empty() {
         Vec::new()
     } else {

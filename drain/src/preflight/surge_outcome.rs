@@ -24,8 +24,8 @@ use crate::interceptors::DeclaredInterceptors;
 use crate::placement::is_node_ready;
 use crate::surge::{
     self, ABORT_AFTER, Deployment, DoubleCount, FullTimeoutReason, InvalidAnnotation, NoSurgeReason,
-    PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode, SurgeOptIn,
-    TemplateFacts,
+    PodChoice, PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode,
+    SurgeOptIn, TemplateFacts,
 };
 use crate::workloads::WorkloadSummary;
 use crate::{budgets, karpenter, pod_fields, pods, role};
@@ -110,13 +110,17 @@ impl SurgeOutcome {
     }
 }
 
-/// Warnings about surge annotations that the controller ignores, on the pod, its workload or its namespace.
+/// Warnings about surge annotations that are invalid or have no effect, on the pod, its workload or its namespace.
 pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Finding> {
     let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != SurgeMode::Off) else {
         return Vec::new();
     };
     let mut faults = vec![
         (workload.name.clone(), surge::opt_in(&workload.metadata).err()),
+        (
+            format!("the pods of {}", workload.name),
+            surge::opt_in(&pod.metadata).err(),
+        ),
         (workload.name.clone(), surge::timeout(&workload.metadata).err()),
     ];
     if workload.deployment.is_some() {
@@ -132,14 +136,15 @@ pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Findin
     };
     let misplaced = surge::misplaced_annotations(&pod.metadata, &workload.metadata)
         .map(|message| Warns.finding(Check::InvalidAnnotation, format!("{}: {message}", workload.name)));
-    let is_left_out = workload.surge_opt_in(facts.surge, facts.surges_rollouts, false, None)
+    let is_left_out = facts.opt_in_of(workload, PodChoice::new(&pod.metadata, false))
         == Some(Err(NoSurgeReason::RolloutsOff));
-    let ignored = (is_left_out && surge::opt_in(&workload.metadata) == Ok(Some(true))).then(|| {
-        Warns.finding(
-            Check::InvalidAnnotation,
-            format!("{}: {}", workload.name, surge::ignored_opt_in()),
-        )
-    });
+    let ignored =
+        (is_left_out && surge::joint_opt_in(&pod.metadata, &workload.metadata) == Some(true)).then(|| {
+            Warns.finding(
+                Check::InvalidAnnotation,
+                format!("{}: {}", workload.name, surge::ignored_opt_in()),
+            )
+        });
     faults
         .into_iter()
         .filter_map(finding)

@@ -171,6 +171,7 @@ impl Scene {
             webhooks: typed(part("webhooks")),
             own_pods: typed(part("own")),
             surge: part("surge").as_str().unwrap().parse::<SurgeMode>().unwrap(),
+            surge_workloads: part("listed").as_str().unwrap_or_default().parse().unwrap(),
             surge_timeout: None,
             controller_down: typed(part("down")),
             ..ClusterFacts::default()

@@ -12,6 +12,7 @@ use super::outcome::UpgradeOutcome;
 use super::report::{Finding, SurgeChange};
 use super::upgrader::BridgeSettings;
 use crate::checks::Check;
+use crate::surge::SurgeOptIn;
 
 /// The upgrade to predict.
 #[derive(Debug, Clone, Default)]
@@ -120,17 +121,34 @@ pub struct WorkloadPrediction {
     pub kubectl_drain: UpgradeOutcome,
     /// The worst outcome with Drydock, among the effects that the user has not accepted.
     pub drydock: UpgradeOutcome,
-    /// Like `drydock`, once the `opt_in_command` of every workload has been run.
+    /// Like `drydock`, once every workload with a `proposal` has opted in.
     pub after_opt_in: UpgradeOutcome,
     /// Whether the workload goes down. Each of the three outcomes above hides that if the workload also blocks a drain, or may.
     #[serde(skip)]
     pub outages: Outages,
-    /// The shell command that opts the workload in to surges, if that leaves it unharmed as long as its replacements start.
+    /// How the workload has opted in to surges, if it has.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub opt_in_command: Option<String>,
+    pub opted_in_by: Option<SurgeOptIn>,
+    /// How to opt the workload in, if that leaves it unharmed as long as its replacements start.
+    #[serde(flatten)]
+    pub proposal: Option<Proposal>,
     /// The effects on the workload: first those with plain evictions, then those with Drydock. Each of the two groups is sorted
     /// by outcome, worst first.
     pub findings: Vec<UpgradeEffect>,
+}
+
+/// The ways to opt a workload in to surges. Either is enough.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Proposal {
+    /// The entry for the chart's `surge.workloads`.
+    #[serde(rename = "optInEntry", skip_serializing_if = "Option::is_none")]
+    pub entry: Option<String>,
+    /// The shell command that annotates the workload. An operator's workload has none, since the operator may revert it.
+    #[serde(rename = "optInCommand", skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Whether a deployment tool or an operator manages the workload, so that the entry is the better way.
+    #[serde(skip)]
+    pub is_managed: bool,
 }
 
 /// For each outcome of a [`WorkloadPrediction`], the worst outage, or `Unharmed`.
@@ -159,7 +177,7 @@ impl WorkloadPrediction {
         (self.kubectl_drain, self.outages.kubectl_drain) = plain;
         (self.drydock, self.outages.drydock) = ours;
         (self.after_opt_in, self.outages.after_opt_in) = ours;
-        self.opt_in_command = None;
+        self.proposal = None;
     }
 
     /// Whether the workload has this outcome. It can have two: one about blocking, and one about going down.

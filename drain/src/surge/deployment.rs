@@ -4,6 +4,7 @@
 //! workload's *owner*, in the comments on opting in, is the person who runs it.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::apps::v1 as apps;
@@ -11,11 +12,12 @@ use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolumeClaim, PodSpe
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde::{Deserialize, Serialize};
 
 use super::argo::ArgoRollout;
 use super::constraints::HOSTNAME_LABEL;
 use super::second_writer::shared_volume;
-use super::settings::{self, MaxSurge, SURGE_ANNOTATION, SurgeMode, lifts_guards, opt_in};
+use super::settings::{self, MaxSurge, SURGE_ANNOTATION};
 use super::topology::SchedulingObstacle;
 use crate::names::sanitized;
 use crate::owner::ReplicaSetOwner;
@@ -293,17 +295,44 @@ pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detach
     })
 }
 
-/// How the workload has opted in to the Deployment interceptor, which does the surge.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How the workload has opted in to the Deployment interceptor, which does the surge. All but `Always` have the same effect.
+/// Displays as the source of the opt-in. The history of drains stores the serialized names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum SurgeOptIn {
     /// By `--surge=all` alone.
+    #[serde(rename = "mode")]
     Implied,
-    /// By the annotation of the workload or of its Namespace, or because the pod names the interceptor. The effect is that of
-    /// `Implied`.
+    /// By an entry of the [`WorkloadList`](super::WorkloadList).
+    #[serde(rename = "list")]
+    Listed,
+    /// By the annotation of the Namespace.
+    Namespace,
+    /// By the annotation of the pod.
+    Pod,
+    /// By the annotation of the workload.
+    #[serde(rename = "workload")]
     Ordinary,
+    /// Because the pod names the interceptor.
+    #[serde(rename = "interceptor")]
+    Named,
     /// By the value `always` on the workload itself. That lifts the *guards*: the rules that prevent a surge because it may do
     /// harm or be in vain, as with shared storage, a coordinator, a topology spread, or a PDB that never allows a disruption.
     Always,
+}
+
+impl fmt::Display for SurgeOptIn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Implied => "the chart's surge.mode=all",
+            Self::Listed => "the chart's surge.workloads",
+            Self::Namespace => "the Namespace's annotation",
+            Self::Pod => "the pod's annotation",
+            Self::Ordinary => "the workload's annotation",
+            Self::Named => "the pod's list of interceptors",
+            Self::Always => "the workload's annotation with the value always",
+        })
+    }
 }
 
 impl SurgeOptIn {
@@ -324,7 +353,7 @@ pub enum NoSurgeReason {
     RolloutsOff,
     #[error("the {0} has not opted in to surges")]
     NotAnnotated(ReplicaSetOwner),
-    #[error("the {0} has the annotation {SURGE_ANNOTATION}=false")]
+    #[error("the {0} opts out with the annotation {SURGE_ANNOTATION}")]
     OptedOut(&'static str),
     #[error("the pod has another interceptor with the role controller")]
     OtherController,
@@ -370,37 +399,6 @@ pub fn ignored_opt_in() -> String {
         "The annotation {SURGE_ANNOTATION} is ignored: {}.",
         NoSurgeReason::RolloutsOff
     )
-}
-
-/// Decides whether the Deployment interceptor applies to a pod of this Deployment or Rollout.
-///
-/// # Errors
-///
-/// The reason why the interceptor does not apply.
-pub fn select(
-    mode: SurgeMode,
-    is_named_on_pod: bool,
-    has_other_controller: bool,
-    (kind, owner): (ReplicaSetOwner, &ObjectMeta),
-    namespace: Option<&ObjectMeta>,
-) -> Result<SurgeOptIn, NoSurgeReason> {
-    let of_namespace = namespace.and_then(|namespace| opt_in(namespace).ok()?);
-    let own = if lifts_guards(owner) {
-        SurgeOptIn::Always
-    } else {
-        SurgeOptIn::Ordinary
-    };
-    match (mode, opt_in(owner).ok().flatten(), of_namespace) {
-        (SurgeMode::Off, ..) => Err(NoSurgeReason::Off),
-        _ if is_named_on_pod => Ok(own),
-        _ if has_other_controller => Err(NoSurgeReason::OtherController),
-        (_, Some(true), _) => Ok(own),
-        (_, Some(false), _) => Err(NoSurgeReason::OptedOut(kind.kind())),
-        (_, None, Some(true)) => Ok(SurgeOptIn::Ordinary),
-        (_, None, Some(false)) => Err(NoSurgeReason::OptedOut("Namespace")),
-        (SurgeMode::Annotated, None, None) => Err(NoSurgeReason::NotAnnotated(kind)),
-        (SurgeMode::All, None, None) => Ok(SurgeOptIn::Implied),
-    }
 }
 
 /// The facts about a pod and its related objects that the surge rules read.
@@ -461,7 +459,7 @@ impl SurgeMethod {
     }
 }
 
-/// Decides how the Deployment interceptor handles a pod that it was [selected](select) for.
+/// Decides how the Deployment interceptor handles a pod that it was [selected](super::select) for.
 ///
 /// # Errors
 ///

@@ -12,6 +12,7 @@ mod double_count;
 pub mod lease;
 mod raise;
 mod second_writer;
+mod selection;
 mod serving;
 mod settings;
 mod startup;
@@ -21,6 +22,7 @@ mod tests;
 mod timeout;
 mod topology;
 mod waiting;
+mod workload_list;
 
 pub use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
@@ -35,12 +37,13 @@ pub use self::counts::{ReplicaCounts, is_available};
 pub use self::deployment::{
     Deployment, NoSurgeReason, PodFacts, SIDE_EFFECTS_NOTICE, SurgeMethod, SurgeOptIn, TemplateFacts,
     ignored_opt_in, is_exclusive, method, needs_every_replica, never_allowing_budget, never_allows, scaled,
-    scaled_up, select, selects_one_node,
+    scaled_up, selects_one_node,
 };
 pub use self::detachment::{DETACHED_KEY, Detachment, controller_of, has_detachment_metadata, reattach};
 pub use self::double_count::DoubleCount;
 pub use self::raise::{MinReplicasRaise, RAISE_ANNOTATION, rules_out_extra_pod, rules_out_raise};
 pub use self::second_writer::{allows_second_writer, is_meant_to_scale_out, shared_volume};
+pub use self::selection::{PodChoice, joint_opt_in, select};
 pub use self::serving::{
     describe_missing_pre_stop, describe_missing_probe, is_backend, lacks_pre_stop, lacks_readiness_probe,
 };
@@ -55,6 +58,7 @@ pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, is_start_failure};
+pub use self::workload_list::{InvalidWorkloadList, WORKLOADS_ANNOTATION, WorkloadList};
 pub use crate::owner::ReplicaSetOwner;
 
 pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {

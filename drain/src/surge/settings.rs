@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::{DEPLOYMENT_INTERCEPTOR, annotation};
 
-/// Opts in to surges with `"true"`, or out with `"false"`. Set on a workload, an HPA or a Namespace. On a Deployment or an Argo
-/// Rollout, [`ALWAYS`] also lifts the guards; elsewhere that value means `"true"`.
+/// Opts in to surges with `"true"`, or out with `"false"`. Set on a pod, a workload, an HPA or a Namespace. On a Deployment or an
+/// Argo Rollout, [`ALWAYS`] also lifts the guards; elsewhere that value means `"true"`.
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
 /// The value of [`SURGE_ANNOTATION`] that [lifts the guards](super::SurgeOptIn::Always).
 pub const ALWAYS: &str = "always";
@@ -21,7 +21,7 @@ pub const ALWAYS: &str = "always";
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
 /// A [`MaxSurge`], on a Deployment, an Argo Rollout or a Namespace.
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
-/// The annotations that are read on a workload, and not on its pods.
+/// The annotations that are read on a workload. Only the first is read on its pods too.
 pub const WORKLOAD_ANNOTATIONS: [&str; 3] = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION];
 /// The annotation in which the leading controller publishes its [`SurgeMode`] on its Lease.
 pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
@@ -36,8 +36,7 @@ const MAX_QUOTED: usize = 64;
 pub enum SurgeMode {
     /// No pod is surged: the built-in interceptors for Deployments, ReplicaSets, StatefulSets and HPAs are off.
     Off,
-    /// The Deployment interceptor surges a pod only if the workload or its Namespace opts in with [`SURGE_ANNOTATION`], or the
-    /// pod names that interceptor.
+    /// The Deployment interceptor surges a pod only if its workload has [opted in](super::select).
     #[default]
     Annotated,
     /// Deployments need no opt-in to be surged, but can opt out.
@@ -118,22 +117,32 @@ impl FromStr for MaxSurge {
     }
 }
 
-/// An annotation whose value cannot be read. An invalid surge annotation counts as absent.
+/// An annotation whose value cannot be read. An invalid [`SURGE_ANNOTATION`] opts out, and any other counts as absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("The annotation {key} is ignored: {value:?} is not {expected}.")]
+#[error("The annotation {key} {}: {value:?} is not {expected}.", self.effect())]
 pub struct InvalidAnnotation {
     key: &'static str,
     value: String,
     expected: &'static str,
 }
 
-/// A warning for each surge annotation that is on the pod but not on its workload. On a pod, these annotations have no effect.
+impl InvalidAnnotation {
+    fn effect(&self) -> &'static str {
+        if self.key == SURGE_ANNOTATION {
+            r#"counts as "false""#
+        } else {
+            "is ignored"
+        }
+    }
+}
+
+/// A warning for each annotation that is on the pod but not on its workload, and has no effect on a pod.
 pub fn misplaced_annotations<'a>(
     pod: &'a ObjectMeta,
     workload: &'a ObjectMeta,
 ) -> impl Iterator<Item = String> + 'a {
     let has = |object: &ObjectMeta, key: &str| object.annotations.iter().any(|all| all.contains_key(key));
-    let misplaced = WORKLOAD_ANNOTATIONS
+    let misplaced = [TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION]
         .into_iter()
         .filter(move |key| has(pod, key) && !has(workload, key));
     misplaced.map(|key| format!("The annotation {key} has no effect in spec.template.metadata. Move it to the workload's own metadata."))

@@ -41,111 +41,55 @@ fn deployment(spec: &Value) -> Deployment {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
-    for (mode, is_named, has_other, on_deployment, on_namespace, expected) in [
-        (
-            SurgeMode::Off,
-            true,
-            false,
-            "true",
-            "true",
-            Err(NoSurgeReason::Off),
-        ),
-        (
-            SurgeMode::Annotated,
-            false,
-            false,
-            "",
-            "",
-            Err(NoSurgeReason::NotAnnotated(ReplicaSetOwner::Deployment)),
-        ),
-        (
-            SurgeMode::Annotated,
-            true,
-            false,
-            "false",
-            "",
-            Ok(SurgeOptIn::Ordinary),
-        ),
-        (
-            SurgeMode::Annotated,
-            false,
-            false,
-            " True",
-            "false",
-            Ok(SurgeOptIn::Ordinary),
-        ),
-        (
-            SurgeMode::Annotated,
-            false,
-            false,
-            "yes",
-            "true",
-            Ok(SurgeOptIn::Ordinary),
-        ),
-        (
-            SurgeMode::Annotated,
-            false,
-            false,
-            " Always",
-            "false",
-            Ok(SurgeOptIn::Always),
-        ),
-        (
-            SurgeMode::Annotated,
-            true,
-            false,
-            "always",
-            "",
-            Ok(SurgeOptIn::Always),
-        ),
-        (
-            SurgeMode::Annotated,
-            false,
-            false,
-            "",
-            "always",
-            Ok(SurgeOptIn::Ordinary),
-        ),
-        (SurgeMode::All, false, false, "", "", Ok(SurgeOptIn::Implied)),
-        (
-            SurgeMode::All,
-            false,
-            true,
-            "true",
-            "",
-            Err(NoSurgeReason::OtherController),
-        ),
-        (
-            SurgeMode::All,
-            false,
-            false,
-            "false",
-            "true",
-            Err(NoSurgeReason::OptedOut("Deployment")),
-        ),
-        (
-            SurgeMode::All,
-            false,
-            false,
-            "",
-            "false",
-            Err(NoSurgeReason::OptedOut("Namespace")),
-        ),
+fn an_opt_out_of_pod_or_workload_wins_and_then_come_the_namespace_the_list_and_the_mode() {
+    use NoSurgeReason::{NotAnnotated, Off, OptedOut, OtherController};
+    use SurgeOptIn::{Always, Implied, Listed, Named, Namespace, Ordinary, Pod};
+    let kind = ReplicaSetOwner::Deployment;
+    // The settings, and the annotations of the pod, the Deployment and the Namespace.
+    for (settings, annotations, expected) in [
+        ("off named listed", "true/true/true", Err(Off)),
+        ("annotated", "//", Err(NotAnnotated(kind))),
+        ("annotated named", "false/false/", Ok(Named)),
+        ("annotated named", "/always/", Ok(Always)),
+        ("annotated named", "always//", Ok(Named)),
+        ("all displaced listed", "true/true/", Err(OtherController)),
+        ("annotated", "/ True/false", Ok(Ordinary)),
+        ("annotated", "true/ Always/false", Ok(Always)),
+        ("annotated", "true//false", Ok(Pod)),
+        ("annotated", "always//", Ok(Pod)),
+        ("annotated listed", "//always", Ok(Namespace)),
+        ("annotated listed", "//", Ok(Listed)),
+        ("all listed", "//", Ok(Listed)),
+        ("all", "//", Ok(Implied)),
+        ("all listed", "true/false/true", Err(OptedOut("Deployment"))),
+        ("all listed", "false/always/true", Err(OptedOut("pod"))),
+        ("all listed", "//false", Err(OptedOut("Namespace"))),
+        ("all listed", "true/yes/true", Err(OptedOut("Deployment"))),
+        ("all listed", "no/true/true", Err(OptedOut("pod"))),
+        ("all listed", "//no", Err(OptedOut("Namespace"))),
     ] {
-        let [deployment, namespace] =
-            [on_deployment, on_namespace].map(|value| annotated(SURGE_ANNOTATION, value));
-        assert_eq!(
-            select(
-                mode,
-                is_named,
-                has_other,
-                (ReplicaSetOwner::Deployment, &deployment),
-                Some(&namespace)
-            ),
-            expected
+        let object = |value: &str| {
+            let annotations = (!value.is_empty()).then(|| json!({SURGE_ANNOTATION: value}));
+            typed(json!({"namespace": "shop", "name": "web", "annotations": annotations}))
+        };
+        let objects: Vec<ObjectMeta> = annotations.split('/').map(object).collect();
+        let mode = settings.split(' ').next().unwrap().parse().unwrap();
+        let list = if settings.contains("listed") {
+            "shop/web"
+        } else {
+            "shop/other"
+        };
+        let pod = PodChoice {
+            has_other_controller: settings.contains("displaced"),
+            ..PodChoice::new(&objects[0], settings.contains("named"))
+        };
+        let found = select(
+            (mode, &list.parse().unwrap()),
+            pod,
+            (kind, &objects[1]),
+            Some(&objects[2]),
         );
+        assert_eq!(found, expected, "{settings} {annotations}");
     }
 }
 

@@ -15,7 +15,7 @@ use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
 use drydock_drain::own_pods::PART_OF;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
-use drydock_drain::surge::{DETACHED_KEY, SurgeMode};
+use drydock_drain::surge::{DETACHED_KEY, SurgeMode, WorkloadList};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
@@ -185,6 +185,8 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         hook_failures,
         hooks,
         lacks_opt_in: false,
+        surge_workloads: WorkloadList::default(),
+        unmatched_entries: Ok(Vec::new()),
         history,
         server_events,
         is_bridge_reached: Ok(None),
@@ -235,9 +237,10 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         (facts.cordon_denial, facts.prerequisites) = (denial, Some(found));
         return facts;
     }
+    let read = TolerantReader::new(session);
+    let (mode, _, surges_rollouts) = Box::pin(read.controller_settings()).await;
+    facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     let for_surges = async {
-        let read = TolerantReader::new(session);
-        let (mode, _, surges_rollouts) = read.controller_settings().await;
         // Do not demand permissions for Argo Rollouts on a guess.
         let is_known = !read.is_surge_assumed.get();
         let settings = (mode, surges_rollouts && is_known);
@@ -246,11 +249,22 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
             Box::pin(review_components(session, &facts, settings)),
             Box::pin(rehearse(session, &facts, flags, settings)),
             Box::pin(async { matters && opt_ins::are_absent(session, &facts, settings).await }),
+            Box::pin(opt_ins::unmatched(
+                session,
+                &facts.surge_workloads,
+                surges_rollouts
+            )),
         )
     };
     let lease_namespace =
         installation::lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
-    let (cordon_denial, is_bridge_reached, lease, network, (denied, rehearsal, lacks_opt_in)) = tokio::join!(
+    let (
+        cordon_denial,
+        is_bridge_reached,
+        lease,
+        network,
+        (denied, rehearsal, lacks_opt_in, unmatched_entries),
+    ) = tokio::join!(
         Box::pin(probe_cordon(session, &facts)),
         Box::pin(bridge_probe::run(session, &facts)),
         Box::pin(installation::lease(session, lease_namespace)),
@@ -264,6 +278,7 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         untested: lease.as_ref().and_then(BridgeUntested::of),
         rehearsal,
         lacks_opt_in,
+        unmatched_entries,
         network,
         denied,
         cordon_denial,

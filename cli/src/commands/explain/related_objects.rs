@@ -115,6 +115,8 @@ async fn surge_settings(
     );
     RelatedObjects {
         surge,
+        surge_workloads: read.surge_workloads().unwrap_or_default(),
+        is_surge_assumed: read.surge_workloads.borrow().is_none(),
         surges_rollouts,
         namespaces: namespaces.into_iter().flatten().collect(),
         ..RelatedObjects::default()

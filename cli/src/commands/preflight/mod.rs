@@ -283,6 +283,7 @@ pub(super) async fn read_drydock(
         restored::add_restored_blockers(maintenance, &facts.all_nodes);
     }
     (facts.surge, facts.has_gate, facts.surges_rollouts) = settings;
+    facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     (facts.is_surge_assumed, facts.surge_timeout) = (read.is_surge_assumed.get(), read.surge_timeout.get());
     match controller {
         ControllerLiveness::Running(_) | ControllerLiveness::Handover => {}

@@ -10,6 +10,7 @@ use std::time::Duration;
 use drydock_drain::role::is_worker_of_workload;
 use drydock_drain::surge::{
     self, Deployment, MaxSurge, ReplicaSetOwner, StatefulSet, SurgeMode, TemplateFacts, Topology,
+    WorkloadList,
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -109,6 +110,8 @@ pub(super) struct WorkloadCaches {
     pub(super) context: Arc<Context>,
     pub(super) last_checks: Arc<LastChecks>,
     pub(super) mode: SurgeMode,
+    /// The value of the flag `--surge-workloads`.
+    pub(super) listed: WorkloadList,
     /// The value of the flag `--max-surge`.
     pub(super) max_surge: Option<MaxSurge>,
     pub(super) deployments: WatchedKind<Deployment>,
@@ -128,7 +131,7 @@ pub(super) struct WorkloadCaches {
 impl WorkloadCaches {
     pub(super) fn watch(
         registry: &mut Registry,
-        mode: SurgeMode,
+        (mode, listed): (SurgeMode, WorkloadList),
         surges_rollouts: bool,
         max_surge: Option<MaxSurge>,
         timeout: Duration,
@@ -137,6 +140,7 @@ impl WorkloadCaches {
             context: Arc::clone(&registry.context),
             last_checks: registry.shared(),
             mode,
+            listed,
             max_surge,
             deployments: WatchedKind::new(registry, mode, Key::of_controller),
             rollouts: if surges_rollouts {
@@ -287,6 +291,18 @@ impl WorkloadCaches {
         ];
         for error in errors.into_iter().flatten() {
             self.warn(object, "InvalidSurgeAnnotation", error.to_string());
+        }
+    }
+
+    /// The same for a workload and one of its pods. The Events are on the workload, which outlasts the pod.
+    pub(super) fn report_workload<K: Resource<DynamicType = ()>>(&self, workload: Option<&K>, pod: &Pod) {
+        self.report_annotations(workload);
+        if let (Some(workload), Err(error)) = (workload, surge::opt_in(&pod.metadata)) {
+            self.warn(
+                workload,
+                "InvalidSurgeAnnotation",
+                format!("In spec.template.metadata: {error}"),
+            );
         }
     }
 

@@ -48,6 +48,11 @@ impl<F> Slim<F> {
     pub(super) fn has_opted_in(&self) -> bool {
         surge::opt_in(&self.metadata) == Ok(Some(true))
     }
+
+    /// Whether this workload or its pod opts in, and neither opts out.
+    pub(super) fn has_opted_in_with(&self, pod: &ObjectMeta) -> bool {
+        surge::joint_opt_in(pod, &self.metadata) == Some(true)
+    }
 }
 
 impl<'de, F: WorkloadFacts> Deserialize<'de> for Slim<F> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drydock_drain::surge::{
     ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, MinReplicasRaise, SurgeMode, TIMEOUT_ANNOTATION,
+    WORKLOADS_ANNOTATION, WorkloadList,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +35,10 @@ pub struct Flags {
     /// Drydock's workload interceptors.
     #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]
     surge: SurgeMode,
+    /// The Deployments and Argo Rollouts that opt in to surges without an annotation: NAMESPACE/NAME, separated by commas.
+    /// A * matches any text.
+    #[arg(long, env = "DRYDOCK_SURGE_WORKLOADS", value_name = "WORKLOADS")]
+    surge_workloads: Option<WorkloadList>,
     /// Surge Argo Rollouts in the same way as Deployments, according to --surge. The controller watches Argo Rollouts
     /// while their CRD exists.
     #[arg(long, env = "DRYDOCK_SURGE_ARGO_ROLLOUTS", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -68,6 +73,8 @@ impl Register for Flags {
 
     fn register(self, registry: &mut Registry) {
         registry.lease_annotation(MODE_ANNOTATION, self.surge.to_string());
+        let listed = self.surge_workloads.unwrap_or_default();
+        registry.lease_annotation(WORKLOADS_ANNOTATION, listed.to_string());
         registry.lease_annotation(
             ARGO_ROLLOUTS_ANNOTATION,
             if self.surge_argo_rollouts { "true" } else { "" },
@@ -78,7 +85,7 @@ impl Register for Flags {
         );
         let cluster = Arc::new(WorkloadCaches::watch(
             registry,
-            self.surge,
+            (self.surge, listed),
             self.surge_argo_rollouts,
             self.max_surge,
             self.surge_timeout.0,

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use drydock_drain::history;
 use drydock_drain::hooks::group;
 use drydock_drain::surge::{
-    DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, MinReplicasRaise, STATEFUL_SET_INTERCEPTOR,
+    DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, MinReplicasRaise, STATEFUL_SET_INTERCEPTOR, SurgeOptIn,
 };
 use jiff::Timestamp;
 use kube::api::ObjectMeta;
@@ -141,6 +141,11 @@ impl WorkloadLookup {
         deployment::without_opt_in(self.0.get()?, pod)
     }
 
+    /// How the pod's Deployment or Argo Rollout has opted in to surges, if it has.
+    pub(crate) fn opt_in(&self, pod: &Pod) -> Option<SurgeOptIn> {
+        deployment::opt_in_source(self.0.get()?, pod)
+    }
+
     /// Calls `handler` for each pod that may have gained or lost a workload interceptor.
     pub(crate) fn follow_opt_ins(&self, registry: &mut Registry, handler: &PodHandler) {
         if let Some(cluster) = self.0.get() {
@@ -179,13 +184,11 @@ impl WorkloadLookup {
             || (lacks_workload() && self.has_opt_in(pod.namespace()))
     }
 
-    /// Whether `--surge=all`, the Namespace or anything in it opts in. A ReplicaSet has the annotations of its Deployment or Argo
-    /// Rollout, so it shows the opt-in of an owner that is not cached.
+    /// Whether the controller's flags, the Namespace or anything in it opts in. A ReplicaSet has the annotations of its Deployment or
+    /// Argo Rollout, so it shows the opt-in of an owner that is not cached.
     pub(crate) fn has_opt_in(&self, namespace: &str) -> bool {
         self.0.get().is_some_and(|cluster| {
-            deployment::needs_no_annotation(cluster, namespace)
-                || cluster.deployments.has_opt_in(namespace)
-                || cluster.rollouts.has_opt_in(namespace)
+            deployment::has_opt_in(cluster, namespace)
                 || cluster.replica_sets.has_opt_in(namespace)
                 || cluster.stateful_sets.has_opt_in(namespace)
                 || cluster.autoscalers.has_opt_in(namespace)

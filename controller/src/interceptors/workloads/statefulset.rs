@@ -26,9 +26,9 @@ pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
         cluster
             .stateful_sets
             .of(pod)
-            .is_some_and(|set| set.has_opted_in())
+            .is_some_and(|set| set.has_opted_in_with(&pod.metadata))
     },
-    report_annotations: |cluster, pod| cluster.report_annotations(cluster.stateful_sets.of(pod).as_deref()),
+    report_annotations: |cluster, pod| cluster.report_workload(cluster.stateful_sets.of(pod).as_deref(), pod),
     has_change_to_undo: |_| false,
     later_interceptor_adds_pod: None,
     plan,

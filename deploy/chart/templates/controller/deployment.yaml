@@ -99,6 +99,9 @@ spec:
         {{- if ne $surge "annotated" }}
         - --surge={{ $surge }}
         {{- end }}
+        {{- with .Values.surge.workloads }}
+        - {{ join "," . | print "--surge-workloads=" | quote }}
+        {{- end }}
         {{- with .Values.surge.unreadyDelaySeconds }}
         - --surge-unready-delay={{ . }}s
         {{- end }}

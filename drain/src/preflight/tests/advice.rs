@@ -138,7 +138,7 @@ fn after_the_advised_opt_ins_check_shows_what_it_has_promised() {
             follow(&mut present, "deployment/p", "opt in");
         }
         let (before, mut opted_in) = (proposal(&present, &scenario).workloads, present.clone());
-        for one in before.iter().filter(|one| one.opt_in_command.is_some()) {
+        for one in before.iter().filter(|one| one.proposal.is_some()) {
             commands += usize::from(follow(&mut opted_in, &one.name, "opt in"));
         }
         for (before, after) in before.iter().zip(opted_in.upgrade_as(&scenario).workloads) {
@@ -242,7 +242,7 @@ fn preflight_and_rollouts_advise_an_opt_in_only_if_it_helps() {
         ),
     ] {
         let before_rollout = proposal(&scene, &rollout);
-        assert_eq!(before_rollout.workloads[0].opt_in_command, None);
+        assert_eq!(before_rollout.workloads[0].proposal, None);
         for text in [json!(scene.predict().findings), json!(before_rollout)].map(|all| all.to_string()) {
             assert_eq!(
                 (text.contains("surge=true"), text.contains("No opt-in")),

@@ -7,7 +7,7 @@ use super::{NOW, Scene, anti_affinity};
 use crate::preflight::check::{
     BridgeSettings, UpgradeOutcome, UpgradePrediction, UpgradeScenario, predict, propose_opt_ins,
 };
-use crate::surge::SURGE_ANNOTATION;
+use crate::surge::{SURGE_ANNOTATION, SurgeOptIn};
 
 const ANNOTATIONS: &str = "deployment.metadata.annotations";
 
@@ -35,7 +35,7 @@ fn a_workload_is_proposed_if_it_then_stays_up_or_stops_blocking() {
         let web = proposal(&scene, &UpgradeScenario::default()).workloads.remove(0);
         assert_eq!((web.drydock, web.after_opt_in), (harm, UpgradeOutcome::Unharmed));
         assert_eq!(
-            web.opt_in_command.unwrap(),
+            web.proposal.unwrap().command.unwrap(),
             format!("kubectl annotate deployment/web -n shop {SURGE_ANNOTATION}=true")
         );
         let after = scene.with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}));
@@ -54,7 +54,7 @@ fn no_workload_is_proposed_whose_surge_would_take_the_quota_of_another() {
             .with("quotas", super::surges::quota("2", pods));
         let all = proposal(&scene, &UpgradeScenario::default()).workloads;
         assert_eq!(all[0].after_opt_in, UpgradeOutcome::Unharmed, "{all:#?}");
-        assert_eq!(all[1].opt_in_command.is_some(), is_proposed, "{all:#?}");
+        assert_eq!(all[1].proposal.is_some(), is_proposed, "{all:#?}");
     }
 }
 
@@ -91,10 +91,13 @@ fn no_workload_is_proposed_that_a_guard_excludes_or_that_an_opt_in_would_not_hel
             template,
             json!({"containers": [{"ports": [{"containerPort": 6379}]}]}),
         ),
-        single.with(
-            "deployment.metadata.ownerReferences",
-            owned_by("example.com/v1", "Shop"),
-        ),
+        single
+            .with(
+                "deployment.metadata.ownerReferences",
+                owned_by("example.com/v1", "Shop"),
+            )
+            .with("deployment.spec.strategy.type", "Recreate"),
+        single.volume(&json!({})).with("listed", "*/*"),
         annotated(ANNOTATIONS, "false"),
         annotated(ANNOTATIONS, "no"),
         annotated("namespace.metadata.annotations", "false"),
@@ -106,11 +109,7 @@ fn no_workload_is_proposed_that_a_guard_excludes_or_that_an_opt_in_would_not_hel
     for (index, scene) in cases.iter().enumerate() {
         let proposed = proposal(scene, &UpgradeScenario::default());
         for one in &proposed.workloads {
-            assert_eq!(
-                (&one.opt_in_command, one.after_opt_in),
-                (&None, one.drydock),
-                "{index}"
-            );
+            assert_eq!((&one.proposal, one.after_opt_in), (&None, one.drydock), "{index}");
         }
         let text = json!(proposed).to_string();
         assert!(
@@ -131,10 +130,7 @@ fn no_workload_is_proposed_in_a_namespace_that_the_bridge_excludes() {
         ..UpgradeScenario::default()
     };
     let web = proposal(&by_default("a"), &scenario).workloads.remove(0);
-    assert_eq!(
-        (web.after_opt_in, web.opt_in_command),
-        (UpgradeOutcome::Down, None)
-    );
+    assert_eq!((web.after_opt_in, web.proposal), (UpgradeOutcome::Down, None));
 }
 
 #[test]
@@ -145,4 +141,73 @@ fn a_proposal_comes_with_the_warning_that_its_surge_will_get() {
     assert!(!served.mentions("NoReadinessProbe"));
     let proposed = json!(proposal(&served, &UpgradeScenario::default())).to_string();
     assert!(proposed.contains("NoReadinessProbe") && proposed.contains("only a leader"));
+}
+
+#[test]
+fn a_managed_workload_is_proposed_by_its_entry_and_an_operators_has_no_command() {
+    let operator =
+        json!([{"apiVersion": "example.com/v1", "kind": "Shop", "name": "web", "controller": true}]);
+    for (field, value, is_managed, has_command) in [
+        ("labels", json!({"app": "web"}), false, true),
+        (
+            "annotations",
+            json!({"meta.helm.sh/release-name": "web"}),
+            true,
+            true,
+        ),
+        (
+            "labels",
+            json!({"app.kubernetes.io/managed-by": "Helm"}),
+            true,
+            true,
+        ),
+        (
+            "labels",
+            json!({"kustomize.toolkit.fluxcd.io/name": "web"}),
+            true,
+            true,
+        ),
+        ("ownerReferences", operator, true, false),
+    ] {
+        let scene = by_default("a")
+            .pdb(1, 1)
+            .with(&format!("deployment.metadata.{field}"), value);
+        let web = proposal(&scene, &UpgradeScenario::default()).workloads.remove(0);
+        assert_eq!((web.drydock, web.opted_in_by), (UpgradeOutcome::Blocks, None));
+        let proposed = web.proposal.unwrap();
+        assert_eq!(
+            (proposed.is_managed, proposed.command.is_some()),
+            (is_managed, has_command)
+        );
+        scene.with("drain", json!(["a"])).says(if is_managed {
+            "to surge.workloads"
+        } else {
+            "surge=true"
+        });
+        let after = scene
+            .with("listed", proposed.entry.unwrap())
+            .upgrade(0)
+            .workloads
+            .remove(0);
+        assert_eq!(
+            (after.drydock, after.opted_in_by),
+            (UpgradeOutcome::Unharmed, Some(SurgeOptIn::Listed))
+        );
+    }
+}
+
+#[test]
+fn the_pods_annotation_opts_in_and_out() {
+    for (value, listed, outcome, source) in [
+        ("true", "", UpgradeOutcome::Unharmed, Some(SurgeOptIn::Pod)),
+        ("false", "shop/web", UpgradeOutcome::Down, None),
+        ("no", "shop/web", UpgradeOutcome::Down, None),
+    ] {
+        let scene = by_default("a")
+            .with("listed", listed)
+            .with("pods.0.metadata.annotations", json!({SURGE_ANNOTATION: value}));
+        let web = scene.upgrade(0).workloads.remove(0);
+        assert_eq!((web.drydock, web.opted_in_by), (outcome, source));
+        assert_eq!(scene.mentions("InvalidAnnotation"), value == "no");
+    }
 }

@@ -13,8 +13,8 @@ fn surged(pods: &str) -> Scene {
 }
 
 #[test]
-fn an_annotation_about_surge_on_the_pod_template_is_named() {
-    let annotations = json!({crate::surge::SURGE_ANNOTATION: "false"});
+fn a_surge_timeout_on_the_pod_template_is_named() {
+    let annotations = json!({TIMEOUT_ANNOTATION: "1h"});
     let misplaced = scene("abb").with("pods.0.metadata.annotations", annotations.clone());
     misplaced
         .finds("?InvalidAnnotation FewerReplicas")

@@ -133,6 +133,8 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- --daemonset-gate", "Ready to False"],
     ),
     ("{preemption: {enabled: false}, daemonSetGate: {enabled: false}, bridge: {mode: off}}", &[], &["WebhookConfiguration"]),
+    ("{surge: {workloads: [shop/search, '*/pod.info-*']}}", &["--surge-workloads=shop/search,*/pod.info-*"], &[]),
+    ("{surge: {workloads: null}}", &[], &["--surge-workloads"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}}", &["bytes-limit=768Mi"], &[]),
     ("{storage: {backend: etcd}, etcd: {quotaGiB: 1}, apiserver: {extraArgs: [--storage-object-bytes-limit=1Mi]}}", &["bytes-limit=1Mi"], &["768Mi"]),
@@ -182,6 +184,9 @@ const BAD_VALUES: &[(&str, &str)] = &[
         "storage.backend=rocksdb",
     ),
     ("surge.mode=on", "mode"),
+    ("surge.workloads={search}", "workloads"),
+    ("surge.workloads={shop/deployment/search}", "workloads"),
+    ("surge.workloads=shop/search", "workloads"),
     ("surge=null", "surge"),
     ("bridge.mode=drain", "mode"),
     ("bridge.mode=drains,bridge.deadline=15", "deadline"),
@@ -572,7 +577,7 @@ async fn helm_installs_upgrades_and_uninstalls_both_layouts_on_three_nodes() -> 
         plane.admin().apply(&volume.to_string()).await?;
     }
     let notes = follow(&shell, "helm", "install").await?;
-    ensure!(notes.contains("kubectl annotate deployment"), "{notes}");
+    ensure!(notes.contains("kubectl drydock check -o values"), "{notes}");
     follow(&shell, "upgrade", "helm").await?;
     let refusal = shell.ends("deploy/uninstall.sh 2>&1", 1).await?;
     ensure!(refusal.contains("helm uninstall drydock"), "{refusal}");

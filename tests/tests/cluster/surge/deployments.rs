@@ -265,7 +265,7 @@ async fn a_pod_with_an_exclusive_claim_is_evicted_without_a_surge() -> Result<()
 }
 
 #[tokio::test]
-async fn invalid_annotations_are_reported_and_ignored() -> Result<()> {
+async fn invalid_annotations_are_reported_and_an_invalid_opt_in_opts_out() -> Result<()> {
     let (_cluster, app) = concurrent("invalid-annotations").await?;
     let invalid = web("Deployment", 1)
         .annotation(SURGE, "perhaps")
@@ -273,8 +273,8 @@ async fn invalid_annotations_are_reported_and_ignored() -> Result<()> {
     let pod = app.requested(invalid).await?;
     app.warned("InvalidSurgeAnnotation", "perhaps").await?;
     app.warned("InvalidSurgeAnnotation", "a while").await?;
-    app.evicted(&pod, "Replaced").await?;
-    app.ends(1, 1..=2).await
+    app.evicted(&pod, "Evicted").await?;
+    app.ends(1, 0..=1).await
 }
 
 /// After an edit of the detached pod, the surge starts over.

@@ -141,6 +141,10 @@ pub(crate) struct Facts {
     pub(crate) hooks: Read<Vec<EvictionHook>>,
     /// Whether it is known that surges need an opt-in, and that nothing has opted in.
     pub(crate) lacks_opt_in: bool,
+    /// The leading controller's `--surge-workloads`; empty if it is unknown.
+    pub(crate) surge_workloads: drydock_drain::surge::WorkloadList,
+    /// Its entries that match no workload.
+    pub(crate) unmatched_entries: Read<Vec<String>>,
     /// The pods that wait for a hook that has failed.
     pub(crate) hook_failures: Read<Vec<HookFailure>>,
     /// The facts that decide whether Drydock can be installed. They are gathered only if Drydock [is absent](Self::is_absent).
@@ -578,7 +582,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(backups::check(facts));
         findings.extend(nodes::check(facts));
         findings.extend(hooks::check(facts));
-        findings.extend(opt_in::check(facts));
+        findings.extend(opt_in::check(facts).or_else(|| opt_in::unmatched_entries(facts)));
     }
     Report {
         namespace: facts.namespace.clone(),

@@ -127,6 +127,8 @@ fn installed(data: Certificates) -> Facts {
         detached: Vec::new(),
         hooks: Ok(Vec::new()),
         lacks_opt_in: false,
+        surge_workloads: drydock_drain::surge::WorkloadList::default(),
+        unmatched_entries: Ok(Vec::new()),
         hook_failures: Ok(Vec::new()),
         prerequisites: None,
         history: Ok(History::default()),

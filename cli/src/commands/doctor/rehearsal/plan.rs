@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_drain::own_pods::PART_OF;
 use drydock_drain::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate, SurgeRules};
-use drydock_drain::surge::{self, ArgoRollout, SurgeMode};
+use drydock_drain::surge::{self, ArgoRollout, SurgeMode, WorkloadList};
 use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use drydock_drain::{pods, trim};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
@@ -87,7 +87,7 @@ impl Plan {
         }
         let mut rules = listed
             .ok()
-            .map(|listed| listed.with(mode, &rollouts.unwrap_or_default()));
+            .map(|listed| listed.with(mode, &facts.surge_workloads, &rollouts.unwrap_or_default()));
         let mut namespaces = by_namespace(facts, rules.as_ref());
         let has_workloads = |namespaces: &[(String, Vec<SurgeCandidate>)]| {
             namespaces.iter().any(|(_, surged)| !surged.is_empty())
@@ -164,7 +164,12 @@ struct Listed {
 
 impl Listed {
     /// The workloads that might be surged, and the rules that decide whether they are.
-    fn with(self, mode: SurgeMode, rollouts: &[ArgoRollout]) -> (SurgeRules, Vec<SurgeCandidate>) {
+    fn with(
+        self,
+        mode: SurgeMode,
+        listed: &WorkloadList,
+        rollouts: &[ArgoRollout],
+    ) -> (SurgeRules, Vec<SurgeCandidate>) {
         let all = self.deployments.iter().map(|one| &one.candidate);
         let by_name: BTreeMap<_, _> = all
             .map(|one| ((one.namespace().to_owned(), one.name()), one))
@@ -184,6 +189,7 @@ impl Listed {
         let workloads = self.deployments.into_iter().map(|one| one.summary);
         let rules = SurgeRules {
             mode,
+            listed: listed.clone(),
             workloads: Workloads::join(workloads, rollouts, &[]),
             claims: self.claims,
             budgets: self.budgets,

@@ -60,6 +60,9 @@ pub(crate) fn render(explanation: &Explanation, now: Timestamp, columns: usize, 
     for (index, sentence) in explanation.hook.iter().enumerate() {
         text.wrapped(if index == 0 { "Hook" } else { "" }, sentence);
     }
+    if let Some(sentence) = &explanation.opt_in {
+        text.wrapped("Surge", sentence);
+    }
     if let Some(outcome) = &explanation.outcome {
         text.wrapped("Outcome", outcome);
     }

@@ -14,6 +14,7 @@ use drydock_drain::history::{
     DrainRecord, DrainerStop, HEARTBEAT, Harm, History, HookResult, Outcome, RecordingGap, StoreLoss,
     WorkloadEffect, WorkloadRef,
 };
+use drydock_drain::surge::SurgeOptIn;
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
@@ -105,6 +106,9 @@ pub(crate) struct Report {
     /// The number of workloads for each effect. A workload counts only under its worst effect. A report on one namespace counts
     /// only disrupted workloads.
     workloads: BTreeMap<WorkloadEffect, usize>,
+    /// How many pods were replaced before their eviction, by the source of their opt-in. Empty in a report on one namespace.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    surged_pods: BTreeMap<SurgeOptIn, usize>,
     pub(crate) down: Vec<DisruptionRow>,
     pub(crate) interrupted: Vec<DisruptionRow>,
     pub(crate) degraded: Vec<DisruptionRow>,
@@ -193,6 +197,8 @@ pub(crate) struct DisruptionRow {
     cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
+    #[serde(rename = "optedInBy", skip_serializing_if = "Option::is_none")]
+    opted_in_by: Option<SurgeOptIn>,
 }
 
 fn seconds(from: Timestamp, until: Timestamp) -> u64 {
@@ -216,6 +222,7 @@ impl DisruptionRow {
             hook: harm.pod_outcome.hook,
             cause: harm.cause(),
             message: harm.pod_outcome.message.clone(),
+            opted_in_by: harm.pod_outcome.opted_in_by,
         }
     }
 
@@ -286,6 +293,7 @@ impl Report {
             subject: scope.subject.clone(),
             namespace: scope.namespace.clone(),
             workloads: count(counted, &harms),
+            surged_pods: surged_pods(counted),
             down: rows(WorkloadEffect::Down),
             interrupted: rows(WorkloadEffect::Interrupted),
             degraded: rows(WorkloadEffect::Degraded),
@@ -324,6 +332,14 @@ impl Report {
     pub(crate) fn rows(&self) -> impl Iterator<Item = &DisruptionRow> {
         self.down.iter().chain(&self.interrupted).chain(&self.degraded)
     }
+}
+
+fn surged_pods(drains: &[&DrainRecord]) -> BTreeMap<SurgeOptIn, usize> {
+    let mut sums = BTreeMap::new();
+    for (source, pods) in drains.iter().flat_map(|drain| &drain.surged_pods) {
+        *sums.entry(*source).or_default() += pods;
+    }
+    sums
 }
 
 fn operator_managed_workloads(drains: &[&DrainRecord], namespace: Option<&str>) -> Option<Vec<String>> {

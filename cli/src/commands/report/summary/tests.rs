@@ -493,3 +493,22 @@ fn a_report_is_incomplete_for_a_period_in_which_services_were_not_watched() {
         assert_eq!(text.contains("could not watch Services"), !is_complete, "{text}");
     }
 }
+
+#[test]
+fn it_names_the_sources_of_opt_ins() {
+    let listed = |outcome: Outcome| PodOutcome {
+        opted_in_by: Some(SurgeOptIn::Listed),
+        ..outcome.into()
+    };
+    let mut reading = quiet();
+    reading.history.add_all([
+        left("node-3", "Deployment shop/a", listed(Outcome::Surged), 15),
+        left("node-7", "Deployment shop/a", listed(Outcome::Surged), 16),
+        left("node-7", "Deployment shop/b", listed(Outcome::SurgeTimedOut), 16),
+    ]);
+    reading.history = History::from_data(Some(&reading.history.compact(at(16)))).unwrap();
+    let report = serde_json::json!(Report::new(&reading, &last_day()));
+    assert_eq!(report["surgedPods"], serde_json::json!({"list": 2}));
+    assert_eq!(report["degraded"][0]["optedInBy"], "list");
+    assert!(brief(&reading, &last_day()).contains("surge.workloads: 2 pods"));
+}

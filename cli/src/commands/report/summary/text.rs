@@ -206,10 +206,13 @@ impl Report {
             message,
             ..
         } = row;
+        let opt_in = row
+            .opted_in_by
+            .map_or_default(|source| format!("Opted in by {source}. "));
         let cause = match workload.kind.as_str() {
             _ if !is_wide => row.cause.clone(),
             "Pod" => format!("{} ({outcome:?}). {message}", row.cause),
-            kind => format!("{} ({kind} pod {pod}, {outcome:?}). {message}", row.cause),
+            kind => format!("{} ({kind} pod {pod}, {outcome:?}). {opt_in}{message}", row.cause),
         };
         Cells {
             workload: printable(&workload.to_string()),
@@ -287,7 +290,10 @@ impl Report {
             )
         });
         let counts = Some(counts.collect::<Vec<_>>().join(" ")).filter(|line| !line.is_empty());
-        counts.into_iter().chain(slowest).collect()
+        let sources = self.surged_pods.iter();
+        let sources = sources
+            .map(|(source, pods)| format!("Opted in by {source}: {} replaced.", counted(*pods, "pod")));
+        counts.into_iter().chain(sources).chain(slowest).collect()
     }
 
     fn gaps(&self, limit: usize) -> Option<String> {

@@ -10,6 +10,7 @@ mod do_not_disrupt;
 mod double_count;
 mod hurry;
 mod older;
+mod opt_in;
 mod prediction;
 mod stranded;
 mod surplus;
@@ -30,11 +31,12 @@ use drydock_drain::surge::{
     ReplicaSetOwner, SurgeMethod, SurgeOptIn, Topology, deletion_cost,
 };
 use jiff::SignedDuration;
-use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
 use self::decide::{Decision, decide};
 use self::double_count::DoubleCounts;
+pub(super) use self::opt_in::{has_opt_in, opt_in_source};
+use self::opt_in::{identity, opt_in, seems_opted_in};
 pub(super) use self::prediction::{
     awaits_replacement, protected_replicas, skip, without_opt_in, would_surge,
 };
@@ -111,19 +113,10 @@ fn applies(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     has_replica_set(pod)
         && match deployment_of(cluster, pod) {
             Some(deployment) => opt_in(cluster, identity(&deployment), pod).is_ok(),
-            // If Deployments or ReplicaSets cannot be watched, decide as for a Deployment without annotations. The failing watch
-            // is then reported on the pods that would probably have been surged.
-            None => {
-                unavailable(cluster).is_some() && opt_in(cluster, identity(&Slim::default()), pod).is_ok()
-            }
+            // If Deployments or ReplicaSets cannot be watched, the failing watch is reported on the pods that would probably have
+            // been surged.
+            None => unavailable(cluster).is_some() && seems_opted_in(cluster, pod),
         }
-}
-
-/// Whether a Deployment of this namespace is surged without an opt-in of its own.
-pub(super) fn needs_no_annotation(cluster: &WorkloadCaches, namespace: &str) -> bool {
-    let namespace = cluster.context.stores.namespaces.get("", namespace);
-    let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
-    surge::select(cluster.mode, false, false, identity(&Slim::default()), namespace).is_ok()
 }
 
 fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
@@ -149,7 +142,7 @@ fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
 }
 
 fn report_owner<K: Resource<DynamicType = ()>>(cluster: &WorkloadCaches, pod: &Pod, owner: &K) {
-    cluster.report_annotations(Some(owner));
+    cluster.report_workload(Some(owner), pod);
     for note in surge::misplaced_annotations(&pod.metadata, owner.meta()) {
         cluster.warn(owner, "InvalidSurgeAnnotation", note);
     }
@@ -165,39 +158,16 @@ fn report_unwatched_rollout(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(owner) = controller(&set.metadata).filter(|owner| ReplicaSetOwner::of(owner).is_some()) else {
         return;
     };
-    if !cluster.rollouts.is_watched() && set.has_opted_in() {
+    if !cluster.rollouts.is_watched() && set.has_opted_in_with(&pod.metadata) {
         let mut rollout = Slim::<Rollout>::default();
         rollout.metadata.namespace = set.namespace();
         (rollout.metadata.name, rollout.metadata.uid) = (Some(owner.name.clone()), Some(owner.uid.clone()));
         cluster.warn(&rollout, "InvalidSurgeAnnotation", surge::ignored_opt_in());
     } else if let Some(cause) = cluster.rollouts.unavailable()
-        && opt_in(cluster, (ReplicaSetOwner::Rollout, &set.metadata), pod).is_ok()
+        && seems_opted_in(cluster, pod)
     {
         cluster.warn(pod, "SurgeFailed", format!("Skipped: {cause}."));
     }
-}
-
-/// The workload's kind and metadata, in the form that the surge rules take.
-const fn identity(deployment: &Slim<Deployment>) -> (ReplicaSetOwner, &ObjectMeta) {
-    (deployment.facts.kind, &deployment.metadata)
-}
-
-fn opt_in(
-    cluster: &WorkloadCaches,
-    owner: (ReplicaSetOwner, &ObjectMeta),
-    pod: &Pod,
-) -> Result<SurgeOptIn, NoSurgeReason> {
-    let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
-    let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
-    // Pass `false` for `has_other_controller`. If another interceptor has the role `controller`, it displaces this interceptor
-    // later, when the pod's interceptors are put in order.
-    surge::select(
-        cluster.mode,
-        is_named(pod, DEPLOYMENT_INTERCEPTOR),
-        false,
-        owner,
-        namespace,
-    )
 }
 
 /// The inputs of [`method`] that are the same for all pods of a ReplicaSet.

@@ -43,7 +43,7 @@ fn list<K: Object>(informer: &mut Informer<K>, objects: &Value) {
 }
 
 /// The caches of a cluster that has `objects`, keyed by resource and then by name. Each of `changes` is first applied to
-/// `objects` as a merge patch.
+/// `objects` as a merge patch. The key `listed` sets `--surge-workloads` in place of `--surge=all`.
 fn cluster(objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
     cluster_with_clock(objects, changes, &clock_at(NOW))
 }
@@ -61,7 +61,10 @@ fn cluster_with_clock(
     registry.context = fixtures::context(registry.context.stores.clone(), clients, clock);
     let cluster = WorkloadCaches::watch(
         &mut registry,
-        SurgeMode::All,
+        match objects["listed"].as_str() {
+            Some(entries) => (SurgeMode::Annotated, entries.parse().unwrap()),
+            None => (SurgeMode::All, surge::WorkloadList::default()),
+        },
         false,
         None,
         Duration::from_mins(10),
@@ -591,3 +594,5 @@ async fn a_deployment_deletes_old_pods_only_while_its_update_advances() {
         assert_eq!(outdated(web(false), &change, 0), expected, "{change}");
     }
 }
+
+mod opt_ins;

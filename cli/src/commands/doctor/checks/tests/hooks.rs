@@ -56,3 +56,13 @@ fn an_installation_that_nothing_uses_yet_is_healthy_and_names_the_next_step() {
     ));
     assert!(!format!("{:?}", diagnose(&facts)).contains("opted in"));
 }
+
+#[test]
+fn an_entry_that_matches_no_workload_is_a_warning() {
+    let report = diagnose(&Facts {
+        unmatched_entries: Ok(vec!["shop/serach".to_owned()]),
+        ..protected()
+    });
+    assert_eq!(report.status, Warning);
+    assert!(text::render(&report, 999, Colour::Off).contains("shop/serach"));
+}

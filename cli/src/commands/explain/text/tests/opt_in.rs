@@ -40,7 +40,27 @@ fn without_a_request_the_opt_in_is_all_that_is_needed() {
     scene.node.spec = None;
     scene.says("has not opted in", "cancel");
     opt_in_namespace(&mut scene);
-    scene.says("db-0", "opt");
+    scene.says("Opted in by the Namespace", "opt");
+}
+
+#[test]
+fn an_entry_is_named_as_the_source_or_as_unknown() {
+    let mut scene = not_opted_in();
+    scene.related.is_surge_assumed = true;
+    scene.says("Not checked: whether the chart's surge.workloads", "Opted in");
+    scene.related.is_surge_assumed = false;
+    scene.related.surge_workloads = "other/secret,shop/d*".parse().unwrap();
+    scene.says("Opted in by the chart's surge.workloads", "secret");
+}
+
+#[test]
+fn an_operators_deployment_is_advised_an_entry() {
+    let owners = json!([{"apiVersion": "example.com/v1", "kind": "Shop", "name": "db", "controller": true}]);
+    let deployment =
+        json!({"metadata": {"name": "db", "namespace": "shop", "ownerReferences": owners}, "spec": {}});
+    let mut scene = not_opted_in();
+    scene.related.workloads = Workloads::new(&[typed(deployment)], &[], &[], &[]);
+    scene.says("add shop/db to surge.workloads", ANNOTATE);
 }
 
 #[test]
