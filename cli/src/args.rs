@@ -100,6 +100,10 @@ pub enum Command {
   # Check a chart before it is merged, without a cluster
   helm template shop chart/ | kubectl drydock check -f -
 
+  # Propose opt-ins as values for Drydock's chart; uncomment some, and predict their effect
+  kubectl drydock check -o values > opt-in.yaml
+  kubectl drydock check --values opt-in.yaml
+
   # Check a dump, without access to the cluster
   kubectl get -A -o json --show-managed-fields \\
     no,ns,po,pdb,deploy,sts,hpa,svc,pvc,pv,quota,limits,validatingwebhookconfigurations,mutatingwebhookconfigurations,apiservices,leases > dump.json

@@ -44,7 +44,7 @@ pub(crate) fn print_step(text: &str) -> Result<(), Error> {
 /// [`Error`] if the data cannot be serialized or written.
 pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<bool, Error> {
     let text = match format {
-        None | Some(Format::Wide) => return Ok(false),
+        None | Some(Format::Wide | Format::Values) => return Ok(false),
         Some(Format::Name) => names(&serde_json::json!(data)),
         Some(Format::Json) => serde_json::to_string_pretty(data)
             .map(|text| text + "\n")

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use drydock_drain::preflight::check::{Ignore, UpgradeOutcome};
 
-use super::flags::{Format, report_format};
+use super::flags::{Format, check_format};
 use crate::bool_flag::BoolFlag as _;
 
 /// `check`.
@@ -28,6 +28,9 @@ pub struct CheckFlags {
     /// manifests, -n is the namespace of the objects that have none. Repeatable.
     #[arg(short = 'f', long, value_name = "FILE")]
     pub filename: Vec<PathBuf>,
+    /// Predict with the list surge.workloads of this values file for Drydock's chart, in place of the installed list.
+    #[arg(long, value_name = "FILE")]
+    pub values: Option<PathBuf>,
     /// Exit with 8 on these findings. A blocked drain always counts, unless you pass never.
     #[arg(
         long,
@@ -41,8 +44,9 @@ pub struct CheckFlags {
     /// NAMESPACE/WORKLOAD:CHECK. WORKLOAD can be *. Repeatable.
     #[arg(long, value_delimiter = ',', value_name = "FINDING")]
     pub ignore: Vec<Ignore>,
-    /// The output format. wide lists the findings of each workload in detail.
-    #[arg(short, long, value_parser = report_format(), value_name = "FORMAT")]
+    /// The output format. wide lists the findings of each workload in detail. values prints a values file for Drydock's
+    /// chart, with the proposed opt-ins; no finding then causes exit code 8.
+    #[arg(short, long, value_parser = check_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
 
@@ -24,6 +24,9 @@ pub enum Format {
     Wide,
     /// The names of the objects.
     Name,
+    /// A values file for Drydock's chart. Only `check` offers it.
+    #[value(skip)]
+    Values,
 }
 
 /// The parser of `-o` for a command that prints a report. It does not offer `name`, since a report has no objects to name.
@@ -31,6 +34,20 @@ pub(super) fn report_format() -> impl TypedValueParser<Value = Format> {
     let formats = [Format::Json, Format::Yaml, Format::Wide];
     PossibleValuesParser::new(formats.iter().filter_map(ValueEnum::to_possible_value))
         .try_map(|name: String| <Format as ValueEnum>::from_str(&name, false))
+}
+
+/// The parser of `-o` for `check`, which also offers `values`.
+pub(super) fn check_format() -> impl TypedValueParser<Value = Format> {
+    let values =
+        PossibleValue::new("values").help("A values file for Drydock's chart, with the proposed opt-ins");
+    let formats = [Format::Json, Format::Yaml, Format::Wide];
+    PossibleValuesParser::new(
+        formats
+            .iter()
+            .filter_map(ValueEnum::to_possible_value)
+            .chain([values]),
+    )
+    .map(|name: String| <Format as ValueEnum>::from_str(&name, false).unwrap_or(Format::Values))
 }
 
 /// Which nodes.

@@ -5,6 +5,7 @@
 pub(crate) mod dump;
 pub(super) mod forecast;
 mod manifests;
+mod values;
 
 use std::collections::BTreeSet;
 
@@ -15,18 +16,19 @@ use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict, propose_opt_ins};
 use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
 use drydock_drain::self_test::NAMESPACE_FLAG;
-use drydock_drain::surge::SurgeMode;
+use drydock_drain::surge::{SurgeMode, WorkloadList};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{child_spec, max_unavailable};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::ResourceExt;
 use kube::api::ListParams;
 
 use self::dump::Dump;
 use self::dump::unapplied::Unapplied;
-use self::forecast::{Detail, Forecast, InstallationState};
+use self::forecast::{ChartValues, Detail, Forecast, InstallationState};
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use crate::api::Session;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
@@ -35,7 +37,7 @@ use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
 use crate::connection::ConnectionFlags;
 use crate::error::Error;
-use crate::output::print_with_verdict;
+use crate::output::{print, print_with_verdict};
 use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
@@ -55,6 +57,10 @@ struct CheckScope<'a> {
     pods: Option<Vec<PackedPod>>,
     /// Whether the objects come from several files, which were saved at different times.
     is_saved_gradually: bool,
+    /// The list from `--values`, which takes the place of the installed `surge.workloads`.
+    surge_workloads: Option<WorkloadList>,
+    /// The command that prints the proposed opt-ins of this scope as values.
+    values_command: String,
 }
 
 pub(super) async fn run(
@@ -78,6 +84,9 @@ pub(super) async fn run_on_dump(
 }
 
 fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
+    if flags.output == Some(Format::Values) {
+        return verdict(forecast, &[]).and(print(&values::render(forecast)?));
+    }
     let result = print_with_verdict(verdict(forecast, &flags.fail_on), flags.output, forecast, || {
         let (detail, columns) = match flags.output {
             Some(Format::Wide) => (Detail::Wide, usize::MAX / 2),
@@ -166,12 +175,20 @@ async fn of_dump(
         note(&format!("Warning: {}", printable(warning)));
     }
     let mut scope = scope(&dump.session, namespace, flags).await?;
+    let has_own_list = scope.surge_workloads.is_some();
     (scope.pods, scope.is_saved_gradually) = (Some(dump.pods), dump.has_several_files);
     let (mut forecast, _) = Box::pin(forecast(&dump.session, scope, clock)).await?;
     for (subject, why) in dump.missing_subjects {
         forecast.not_checked.explain(subject, why);
     }
     forecast.absent_kinds = Some(dump.absent_kinds);
+    // A dump without APIServices does not show that Drydock is absent, so the installation may have entries.
+    if forecast.installation == InstallationState::NotInstalled
+        && !has_own_list
+        && dump.session.all::<APIService>(None).await?.is_empty()
+    {
+        forecast.values.listed = None;
+    }
     Ok(forecast)
 }
 
@@ -234,6 +251,8 @@ async fn scope<'a>(
         },
         pods: None,
         is_saved_gradually: false,
+        surge_workloads: flags.values.as_deref().map(values::read).transpose()?.flatten(),
+        values_command: session.for_same_cluster(&values::command(namespace, flags)),
     })
 }
 
@@ -249,6 +268,8 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> CheckScope<'s
         },
         pods: None,
         is_saved_gradually: false,
+        surge_workloads: None,
+        values_command: String::new(),
     }
 }
 
@@ -323,7 +344,7 @@ async fn forecast(
     read.unread().add_doubts(upgrade.doubts.iter().copied());
     let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
         let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
-        of_effects.chain(&mut workload.opt_in_command)
+        of_effects.chain(workload.proposal.iter_mut().flat_map(|one| &mut one.command))
     });
     let of_nodes = upgrade.node_findings.iter_mut().flat_map(|one| &mut one.command);
     for command in of_workloads.chain(of_nodes) {
@@ -336,6 +357,11 @@ async fn forecast(
         unbridged_namespaces,
         bridge_failure,
         upgrade,
+        values: ChartValues {
+            listed: read.surge_workloads(),
+            namespace: facts.own_pods.first().and_then(ResourceExt::namespace),
+            command: scope.values_command,
+        },
         not_checked: read.into_unread(),
         absent_kinds: None,
         manifests: None,
@@ -352,6 +378,7 @@ async fn read_facts(
     // If the whole cluster is checked, prefer one cluster-wide list to a list for each namespace. That is pointless for a dump,
     // which has no round trips to save.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
+    read.surge_workloads.replace(scope.surge_workloads.take());
     let everything = ListParams::default();
     let (mut facts, all, discovery) = tokio::try_join!(
         Box::pin(read_pods(session, read, scope)),
@@ -385,6 +412,8 @@ async fn read_facts(
         )),
     )?;
     add_workloads(&mut facts);
+    read.set_surge_workloads((installation == InstallationState::NotInstalled).then(WorkloadList::default));
+    facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
     facts.budgets.retain(|one| !is_placeholder(&one.metadata));
     facts.hooks.retain(|one| !is_placeholder(&one.metadata));

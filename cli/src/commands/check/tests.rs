@@ -17,6 +17,7 @@ mod odd_objects;
 mod opt_in;
 mod own_pods;
 mod unknown;
+mod values_file;
 mod verdicts;
 
 /// The objects of a cluster, by resource.

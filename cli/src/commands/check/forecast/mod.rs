@@ -20,6 +20,7 @@ use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
 pub(crate) use self::bridge::InstallationState;
+pub(crate) use self::opt_in::ChartValues;
 use self::summary::{CauseGroup, OptIn, Section};
 pub(crate) use self::summary::{Detail, Summary};
 use crate::output::{abridged, by_namespace, counted};
@@ -86,6 +87,8 @@ pub(crate) struct Forecast {
     pub(crate) bridge_failure: Option<BridgeFailure>,
     #[serde(flatten)]
     pub(crate) upgrade: UpgradePrediction,
+    #[serde(skip)]
+    pub(crate) values: ChartValues,
     /// What could not be read.
     pub(crate) not_checked: UnreadResources,
     /// If the input is a dump, the kinds that `check` expects in it, but of which it has no object.
@@ -141,11 +144,7 @@ impl Forecast {
         cases: &[OutcomeCase],
         detail: Detail,
     ) -> Section {
-        let all = self
-            .upgrade
-            .workloads
-            .iter()
-            .filter(|one| one.opt_in_command.is_none());
+        let all = self.upgrade.workloads.iter().filter(|one| one.proposal.is_none());
         // Under the bridge, these are the outcomes that Drydock prevents. It has not if the same harm remains possible.
         let is_credit = self.installation == InstallationState::Bridged && cases == [ONLY_WITHOUT];
         let remains = |one: &WorkloadPrediction| {
@@ -189,8 +188,7 @@ impl Forecast {
     /// The section of the workloads that have this outcome until they opt in. The commands at the end are their remedy.
     fn opt_in_section(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
         let all = self.upgrade.workloads.iter();
-        let proposed =
-            all.filter(|one| one.opt_in_command.is_some() && one.has(DrainerKind::Drydock, outcome));
+        let proposed = all.filter(|one| one.proposal.is_some() && one.has(DrainerKind::Drydock, outcome));
         let members = members(proposed, |workload, one| {
             // Prefer the finding without Drydock, whose cause does not repeat the title.
             let with = if workload.has(DrainerKind::KubectlDrain, outcome) {
@@ -295,7 +293,7 @@ impl Forecast {
                 text != NEVER_BEGUN || (self.upgrade.has_autoscaler && said.insert(text.clone()))
             });
         }
-        let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, detail);
+        let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, &self.values, detail);
         let columns: Vec<_> = COLUMNS
             .into_iter()
             .take(2 + usize::from(opt_in.is_some()))
@@ -418,6 +416,7 @@ impl Forecast {
             .map(|(message, nodes)| format!("{message} ({})", abridged(nodes)))
             .collect();
         lines.extend(self.accepted());
+        lines.extend(opt_in::sources(&self.upgrade.workloads, detail));
         // The proposed opt-ins repeat this one. It is no news to whoever has opted in.
         let is_shown = |one: &&Assumption| detail == Detail::Wide || **one != Assumption::ReadyBesideOldPod;
         let mut assumptions: Vec<String> = self

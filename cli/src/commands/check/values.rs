@@ -1,0 +1,110 @@
+//! The values of Drydock's chart that opt workloads in to surges: `--values` reads them, and `-o values` prints them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use drydock_connect::file;
+use drydock_drain::preflight::check::{UpgradeOutcome, WorkloadPrediction};
+use drydock_drain::surge::WorkloadList;
+use drydock_machinery::codec::yaml;
+use serde_json::Value;
+
+use super::forecast::Forecast;
+use crate::args::CheckFlags;
+use crate::components::DEFAULT_NAMESPACE;
+use crate::error::Error;
+use crate::terminal::{note, printable, quoted};
+
+/// Reads `surge.workloads`. `None` if the file does not set it, since Helm would then keep the installed list.
+pub(super) fn read(path: &Path) -> Result<Option<WorkloadList>, Error> {
+    let what = format!("the values file {}", printable(&path.display().to_string()));
+    let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
+    let list = parse(&text).map_err(|why| Error::Usage(format!("{what} is invalid: {}", printable(&why))))?;
+    if list.is_none() {
+        note(&format!(
+            "Warning: {what} does not set surge.workloads, and so changes nothing."
+        ));
+    }
+    Ok(list)
+}
+
+fn parse(text: &str) -> Result<Option<WorkloadList>, String> {
+    let decoded = yaml::decode(text.as_bytes()).map_err(|error| error.to_string())?;
+    if let Some(duplicate) = decoded.duplicates.first() {
+        return Err(duplicate.to_string());
+    }
+    let Some(list) = decoded.value.pointer("/surge/workloads") else {
+        return Ok(None);
+    };
+    let entries: Option<Vec<String>> = serde_json::from_value(Value::clone(list))
+        .map_err(|_| "surge.workloads must be a list of NAMESPACE/NAME".to_owned())?;
+    let list = WorkloadList::new(entries.unwrap_or_default());
+    list.map(Some)
+        .map_err(|error| format!("in surge.workloads, {error}"))
+}
+
+/// The command that prints the values for the same input and scope.
+pub(super) fn command(namespace: Option<&str>, flags: &CheckFlags) -> String {
+    let mut words = vec!["kubectl drydock check".to_owned()];
+    let option = |flag: &str, value: &dyn ToString| format!("{flag} {}", quoted(&value.to_string()));
+    words.extend(flags.nodes.iter().map(|node| quoted(node)));
+    words.extend(namespace.iter().map(|name| option("-n", name)));
+    words.extend(flags.selector.iter().map(|selector| option("-l", selector)));
+    words.extend(flags.filename.iter().map(|path| option("-f", &path.display())));
+    words.extend(
+        flags
+            .values
+            .iter()
+            .map(|path| option("--values", &path.display())),
+    );
+    words.extend((flags.spare_nodes > 0).then(|| option("--spare-nodes", &flags.spare_nodes)));
+    words.join(" ") + " -o values"
+}
+
+/// The values file: every present entry, and each proposed one as a comment.
+pub(super) fn render(forecast: &Forecast) -> Result<String, Error> {
+    let Some(listed) = &forecast.values.listed else {
+        let why = "the installed surge.workloads cannot be read, and Helm would replace it with a list that lacks its entries. \
+                   Name your present values with --values FILE, or";
+        return Err(match forecast.absent_kinds {
+            Some(_) => Error::IncompleteDump(format!("{why} dump leases and apiservices too.")),
+            None => Error::Forbidden(format!(
+                "{why} make sure that Drydock runs, and that you may get its Lease drydock-controller"
+            )),
+        });
+    };
+    let namespace = quoted(forecast.values.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE));
+    let mut lines = vec![
+        "# Values for Drydock's chart. Uncomment an entry to confirm that two instances of that workload may run at once.".to_owned(),
+        "# Then upgrade with the chart that you installed. Without --reset-then-reuse-values, Helm drops your other settings.".to_owned(),
+        "#".to_owned(),
+        format!("#   helm upgrade drydock deploy/chart -n {} --reset-then-reuse-values -f FILE", printable(&namespace)),
+        "surge:".to_owned(),
+        "  workloads:".to_owned(),
+    ];
+    lines.extend(listed.entries().iter().map(|entry| format!("    - \"{entry}\"")));
+    // A Deployment and an Argo Rollout of the same name share their entry.
+    let proposed = forecast.upgrade.workloads.iter();
+    let gains: BTreeMap<_, _> = proposed
+        .filter_map(|one| Some((one.proposal.as_ref()?.entry.as_ref()?, gain(one))))
+        .collect();
+    lines.extend(
+        gains
+            .iter()
+            .map(|(entry, gain)| format!("    # - \"{entry}\"  # {gain}")),
+    );
+    Ok(lines.join("\n") + "\n")
+}
+
+fn gain(workload: &WorkloadPrediction) -> String {
+    let gain = match workload.drydock {
+        UpgradeOutcome::Blocks => "would no longer block a drain",
+        UpgradeOutcome::MayBlock => "would no longer risk blocking a drain",
+        UpgradeOutcome::Down => "would no longer go down",
+        UpgradeOutcome::MayGoDown | UpgradeOutcome::Unharmed => "would no longer risk going down",
+    };
+    match workload.after_opt_in {
+        UpgradeOutcome::Unharmed => gain.to_owned(),
+        _ => format!("{gain}, if its replacement can start"),
+    }
+}
