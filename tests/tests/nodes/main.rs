@@ -144,6 +144,12 @@ async fn the_report_has_tasks_a_preemption_a_failed_replacement_and_a_reboot() -
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_charts_values_opt_workloads_in_and_out() -> Result<()> {
+    scenario("adoption", 2, &[]).await
+}
+
+#[tokio::test]
 async fn single_replicas_move_without_a_failed_request() -> Result<()> {
     scenario("surge", 3, &[]).await
 }
