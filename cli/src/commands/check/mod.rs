@@ -192,7 +192,7 @@ async fn of_dump(
     Ok(forecast)
 }
 
-/// Predicts an upgrade of a cluster that runs these manifests, and Drydock with the [`CHART_DEFAULTS`].
+/// Predicts an upgrade of a cluster that runs these manifests, and Drydock with the [`CHART_DEFAULTS`] and `--values`.
 fn of_manifests(
     unapplied: Unapplied,
     namespace: Option<&str>,
@@ -208,7 +208,8 @@ fn of_manifests(
     let (mut facts, manifests) = manifests::apply(unapplied, namespace.unwrap_or("default"))?;
     let deadline;
     (facts.surge, facts.surges_rollouts, deadline) = CHART_DEFAULTS;
-    facts.spec = default_drain();
+    let listed = flags.values.as_deref().map(values::read).transpose()?.flatten();
+    (facts.spec, facts.surge_workloads) = (default_drain(), listed.clone().unwrap_or_default());
     let scenario = UpgradeScenario {
         spare_nodes: flags.spare_nodes.into(),
         ignored: flags.ignore.clone(),
@@ -220,7 +221,7 @@ fn of_manifests(
     };
     let mut upgrade = predict(&facts, &scenario, clock.now());
     propose_opt_ins(&mut facts, &scenario, clock.now(), &mut upgrade);
-    Ok(manifests.forecast(upgrade))
+    Ok(manifests.forecast(upgrade, listed))
 }
 
 async fn scope<'a>(

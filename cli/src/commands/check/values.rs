@@ -68,6 +68,7 @@ pub(super) fn render(forecast: &Forecast) -> Result<String, Error> {
                    Name your present values with --values FILE, or";
         return Err(match forecast.absent_kinds {
             Some(_) => Error::IncompleteDump(format!("{why} dump leases and apiservices too.")),
+            None if forecast.manifests.is_some() => Error::Usage(format!("{why} check the cluster")),
             None => Error::Forbidden(format!(
                 "{why} make sure that Drydock runs, and that you may get its Lease drydock-controller"
             )),

@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::helm;
+use drydock_tests::manual;
 use serde_json::{Value, json};
 
 use super::app::{App, NODES, Nodes, Quirk};
-use super::{install_argo_api, shapes};
-use crate::fixture::{Api, BarePlane, Build as _, SURGE, Scope, Shell, node, object, path_of, pdb};
+use super::{WOULD_HANG, install_argo_api, shapes};
+use crate::fixture::{
+    Api, BarePlane, Build as _, Cluster, SURGE, Scope, Shell, deployment, node, object, path_of, pdb,
+};
 
 /// A workload that every seed has, since few drawn ones lack both a PDB and an opt-in.
 const UNPROTECTED: &str = "unprotected";
@@ -204,4 +208,35 @@ async fn many_generated_manifests_get_the_verdicts_of_their_cluster() -> Result<
         Box::pin(compare(seed, 100)).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn the_guides_job_fails_a_pull_request_until_its_chart_is_safe() -> Result<()> {
+    let workflow: Value = serde_saphyr::from_str(&manual::block("docs/guides/check.md", "pull-request")?)?;
+    let step = workflow["jobs"]["drains"]["steps"]
+        .as_array()
+        .and_then(|steps| steps.last());
+    let script = step
+        .and_then(|step| step["run"].as_str())
+        .context("the job's last command")?;
+    let cluster = Cluster::shared().await?;
+    let shell = Shell::new(cluster.control_plane()).await?;
+    shell.link("helm", &helm().await?)?;
+    shell.run("mkdir -p chart/templates").await?;
+    shell.write("chart/Chart.yaml", "{apiVersion: v2, name: shop, version: 1.0.0}")?;
+    let template = |name: &str, object: Value| {
+        shell.write(
+            &format!("chart/templates/{name}"),
+            &serde_saphyr::to_string(&object)?,
+        )
+    };
+    template("pdb.yaml", pdb("web", "minAvailable", 1))?;
+    template(
+        "web.yaml",
+        deployment("web", 1).namespace("{{ .Release.Namespace }}"),
+    )?;
+    let output = shell.ends(script, WOULD_HANG).await?;
+    ensure!(output.contains("shop/templates/pdb.yaml"), "{output}");
+    template("web.yaml", deployment("web", 1).pod_annotation(SURGE, "true"))?;
+    shell.run(script).await.map(drop)
 }

@@ -5,6 +5,7 @@
 //! programs' evictions wait for Drydock. A finding is *accepted* if an annotation or `--ignore` says to disregard it.
 
 mod bridge;
+mod details;
 mod opt_in;
 mod summary;
 
@@ -293,7 +294,7 @@ impl Forecast {
                 text != NEVER_BEGUN || (self.upgrade.has_autoscaler && said.insert(text.clone()))
             });
         }
-        let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, &self.values, detail);
+        let opt_in = OptIn::of(self, detail);
         let columns: Vec<_> = COLUMNS
             .into_iter()
             .take(2 + usize::from(opt_in.is_some()))
@@ -311,8 +312,12 @@ impl Forecast {
     fn heading(&self, detail: Detail) -> String {
         if let Some(manifests) = &self.manifests {
             return format!(
-                "Judged the manifests of {}. The column \"with Drydock\" decides the exit code, and assumes the chart's defaults.",
-                counted(manifests.workloads, "workload")
+                "Judged the manifests of {}. The column \"with Drydock\" decides the exit code, and assumes the defaults of Drydock's chart{}.",
+                counted(manifests.workloads, "workload"),
+                self.values
+                    .listed
+                    .as_ref()
+                    .map_or("", |_| ", with the surge.workloads of --values")
             );
         }
         let upgrade = &self.upgrade;
@@ -588,59 +593,12 @@ fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize
         },
         remedy: members.first().copied().and_then(remedy),
         details: if detail == Detail::Wide {
-            details(members)
+            details::messages(members)
         } else {
-            files(members)
+            details::files(members)
         },
     };
     (names.len(), group)
-}
-
-/// A line for each workload that comes from manifests, with the files of its findings.
-fn files(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
-    let known = members.iter().filter(|(_, effect)| !effect.files.is_empty());
-    let lines: BTreeSet<_> = known.map(|member| subject(*member)).collect();
-    lines.into_iter().map(|line| (line, None)).collect()
-}
-
-/// The workload, and the nodes or the files that the finding is about.
-fn subject((workload, effect): WorkloadFinding<'_>) -> String {
-    let (namespace, name) = (&workload.namespace, &workload.name);
-    let nodes: Vec<&str> = effect.nodes.iter().map(String::as_str).collect();
-    match (nodes.as_slice(), effect.files.as_slice()) {
-        ([], []) => format!("{namespace}/{name}"),
-        ([], files) => format!("{namespace}/{name} in {}", files.join(", ")),
-        (nodes, _) => format!("{namespace}/{name} on {}", nodes.join(", ")),
-    }
-}
-
-/// The lines for `-o wide`: each message after the names of its workloads, paired with its suggested command. Workloads share a
-/// line only if the message is about their PDBs.
-fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
-    let mut subjects: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
-    for (workload, effect) in members {
-        let own = (!effect.check.is_about_budgets()).then_some(&workload.name);
-        let key = (
-            &workload.namespace,
-            own,
-            effect.check,
-            &effect.message.text,
-            &effect.command,
-        );
-        subjects
-            .entry(key)
-            .or_default()
-            .insert(subject((workload, effect)));
-    }
-    let lines = subjects
-        .into_iter()
-        .map(|((_, _, check, message, command), subjects)| {
-            (
-                format!("{}: {message} [{check}]", Vec::from_iter(subjects).join("; ")),
-                command.clone(),
-            )
-        });
-    lines.collect()
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::preflight::check::{Assumption, UpgradeOutcome, WorkloadPrediction};
-use drydock_drain::surge::WorkloadList;
+use drydock_drain::surge::{SURGE_ANNOTATION, WorkloadList};
 
+use super::Forecast;
 use super::bridge::InstallationState;
 use super::summary::{Detail, OptIn};
 use crate::output::{by_namespace, counted};
@@ -49,12 +50,8 @@ pub(super) fn sources(workloads: &[WorkloadPrediction], detail: Detail) -> Vec<S
 
 impl OptIn {
     /// `None` if no workload is proposed.
-    pub(super) fn of(
-        workloads: &[WorkloadPrediction],
-        installation: InstallationState,
-        values: &ChartValues,
-        detail: Detail,
-    ) -> Option<Self> {
+    pub(super) fn of(forecast: &Forecast, detail: Detail) -> Option<Self> {
+        let workloads = &forecast.upgrade.workloads;
         let mut proposed: Vec<_> = workloads.iter().filter(|one| one.proposal.is_some()).collect();
         if proposed.is_empty() {
             return None;
@@ -71,7 +68,7 @@ impl OptIn {
         };
         let annotations = unmanaged.filter_map(|one| one.command.as_deref()).take(limit);
         let mut commands: Vec<_> = annotations.map(printable).collect();
-        let when = match installation {
+        let when = match forecast.installation {
             InstallationState::NotInstalled => "Once installed, Drydock",
             InstallationState::Installed => "In its own drains, Drydock",
             InstallationState::Bridged | InstallationState::Unknown => "Drydock",
@@ -83,7 +80,13 @@ impl OptIn {
                 .to_owned(),
         ];
         sentences.extend((detail != Detail::Wide).then(|| Assumption::ReadyBesideOldPod.to_string()));
-        if let others @ 1.. = proposed.len() - commands.len() {
+        if forecast.manifests.is_some() {
+            commands.clear();
+            sentences.push(format!(
+                "Give the workload or its pod template the annotation {SURGE_ANNOTATION}: \"true\". Or list it in \
+                 surge.workloads of Drydock's chart, and name that file with --values."
+            ));
+        } else if let others @ 1.. = proposed.len() - commands.len() {
             let which = if commands.is_empty() {
                 format!("For the {}, this command", counted(others, "workload"))
             } else {
@@ -92,7 +95,7 @@ impl OptIn {
             sentences.push(format!(
                 "{which} prints values for Drydock's chart. Use those wherever Helm, a GitOps tool or an operator manages a workload."
             ));
-            commands.push(printable(&values.command));
+            commands.push(printable(&forecast.values.command));
         }
         let proviso = if proposed
             .iter()

@@ -74,7 +74,7 @@ impl OptIn {
                 .iter()
                 .flat_map(|text| indented(text, 2, "", columns)),
         );
-        lines.push(String::new());
+        lines.extend((!self.commands.is_empty()).then(String::new));
         lines.extend(self.commands.iter().map(|command| format!("  {command}")));
         lines
     }

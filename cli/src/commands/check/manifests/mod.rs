@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::preflight::check::{Assumption, UpgradePrediction};
 use drydock_drain::preflight::{ClusterFacts, ParsedPod, PodPacker};
+use drydock_drain::surge::WorkloadList;
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use self::objects::Objects;
 use super::dump::unapplied::Unapplied;
-use super::forecast::{Forecast, InstallationState, JudgedManifests};
+use super::forecast::{ChartValues, Forecast, InstallationState, JudgedManifests};
 use crate::error::Error;
 use crate::terminal::printable;
 use crate::unread::UnreadResources;
@@ -83,8 +84,9 @@ fn without_pod_security(mut namespace: Namespace) -> Namespace {
 }
 
 impl Manifests {
-    /// Lets the findings name files, in place of nodes that do not exist and of commands that need a cluster.
-    pub(super) fn forecast(self, mut upgrade: UpgradePrediction) -> Forecast {
+    /// Lets the findings name files, in place of nodes that do not exist and of commands that need a cluster. `listed` is the list
+    /// of `--values`.
+    pub(super) fn forecast(self, mut upgrade: UpgradePrediction, listed: Option<WorkloadList>) -> Forecast {
         for workload in &mut upgrade.workloads {
             for finding in &mut workload.findings {
                 let budgets = finding
@@ -108,6 +110,10 @@ impl Manifests {
         Forecast {
             installation: InstallationState::Bridged,
             upgrade,
+            values: ChartValues {
+                listed,
+                ..ChartValues::default()
+            },
             not_checked,
             manifests: Some(self.judged),
             ..Forecast::default()

@@ -211,10 +211,18 @@ async fn an_opt_in_passes_unless_a_guard_defeats_it() {
             &json!({"accessModes": ["ReadWriteOnce"]}),
         )
     };
+    let on_pod = |value: &str| {
+        with(
+            web(1),
+            &json!({"spec": {"template": annotated(json!({}), SURGE_ANNOTATION, value)}}),
+        )
+    };
     let defeated = "?SurgeSkipped Blocks:BudgetNever Down:SingleReplica";
     assert_findings(vec![
         (vec![web(1), one()], SINGLE_NEVER),
         (vec![opted_in(web(1)), one()], ""),
+        (vec![on_pod("true"), one()], ""),
+        (vec![opted_in(on_pod("false")), one()], SINGLE_NEVER),
         (vec![opted_in(workload("Rollout", &json!({}))), one()], ""),
         (
             vec![
@@ -386,6 +394,30 @@ async fn findings_fail_and_are_accepted_as_for_a_cluster() {
     ] {
         let forecast = check_file(CHART, line).await.unwrap();
         assert_eq!(verdict(&forecast, &flags(line).fail_on).is_err(), fails, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_list_of_the_values_opts_in_and_is_needed_to_print_values() {
+    assert!(values::render(&check_file(CHART, "").await.unwrap()).is_err());
+    for (entry, status, line) in [
+        ("def*/web", ExitStatus::Success, r#"- "def*/web""#),
+        ("shop/web", ExitStatus::Blocked, r#"# - "default/web""#),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, json!({"surge": {"workloads": [entry]}}).to_string()).unwrap();
+        let forecast = check_file(CHART, &format!("--values {}", file.path().display()))
+            .await
+            .unwrap();
+        assert_eq!(exit_status(&forecast), status);
+        assert!(
+            forecast
+                .summary(Detail::Brief)
+                .render(500, Colour::Off)
+                .contains("of --values")
+        );
+        let printed = values::render(&forecast).unwrap();
+        assert!(printed.contains(entry) && printed.contains(line), "{printed}");
     }
 }
 
