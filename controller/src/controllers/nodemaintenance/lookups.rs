@@ -77,17 +77,12 @@ struct Answer {
     reply: Option<Reply>,
 }
 
+/// The answer to a [`Question`], in a variant of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Reply {
-    Yes,
-    /// With the reason, if a blocker is to show it.
-    No(Option<String>),
-}
-
-impl From<bool> for Reply {
-    fn from(is_yes: bool) -> Self {
-        if is_yes { Self::Yes } else { Self::No(None) }
-    }
+    LiftsProtection(ProtectionLift),
+    TooManyInterceptors(bool),
+    WaitHook(bool),
 }
 
 /// What the interceptors of a protected pod mean for a drain that has not begun. The default stands for an unknown answer too.
@@ -171,11 +166,10 @@ impl InterceptorLookups {
             let reply = |question| answers.get(&(pod.uid().to_owned(), question))?.reply.clone();
             let interception = PodInterception {
                 lift: match reply(Question::LiftsProtection) {
-                    Some(Reply::Yes) => ProtectionLift::Lifted,
-                    Some(Reply::No(Some(why))) => ProtectionLift::Incomplete(why),
-                    Some(Reply::No(None)) | None => ProtectionLift::None,
+                    Some(Reply::LiftsProtection(lift)) => lift,
+                    _ => ProtectionLift::None,
                 },
-                has_wait_hook: reply(Question::WaitHook) == Some(Reply::Yes),
+                has_wait_hook: reply(Question::WaitHook) == Some(Reply::WaitHook(true)),
             };
             (pod.uid().to_owned(), interception)
         };
@@ -201,18 +195,15 @@ impl InterceptorLookups {
                 request.is_some_and(|request| request.is_active_for_maintenance())
             };
             let reply = answers.get(&query.key()).and_then(|answer| answer.reply.clone());
-            let reply = reply.unwrap_or_else(|| is_requested().into());
+            let reply = reply.or_else(|| is_requested().then(|| query.question.yes()));
             let Some(pod) = state.pods.get_mut(query.index) else {
                 continue;
             };
-            match (query.question, reply) {
-                (Question::LiftsProtection, Reply::Yes) => pod.lift = ProtectionLift::Lifted,
-                (Question::LiftsProtection, Reply::No(Some(why))) => {
-                    pod.lift = ProtectionLift::Incomplete(why);
-                }
-                (Question::TooManyInterceptors, Reply::Yes) => pod.has_too_many_interceptors = true,
-                (Question::WaitHook, Reply::Yes) => pod.busy = None,
-                (_, Reply::No(_)) => {}
+            match reply {
+                Some(Reply::LiftsProtection(lift)) => pod.lift = lift,
+                Some(Reply::TooManyInterceptors(true)) => pod.has_too_many_interceptors = true,
+                Some(Reply::WaitHook(true)) => pod.busy = None,
+                _ => {}
             }
         }
         next
@@ -263,16 +254,12 @@ impl InterceptorLookups {
     async fn ask(&self, query: Query, now: Timestamp) {
         let pod = &query.pod;
         let found = match query.question {
-            Question::LiftsProtection => self.lift(pod).await.map(|lift| match lift {
-                ProtectionLift::None => Reply::No(None),
-                ProtectionLift::Incomplete(why) => Reply::No(Some(why)),
-                ProtectionLift::Lifted => Reply::Yes,
-            }),
+            Question::LiftsProtection => self.lift(pod).await.map(Reply::LiftsProtection),
             Question::TooManyInterceptors => {
                 let order = self.order(pod).await;
-                order.map(|order| matches!(order, Err(OrderError::TooMany(_))).into())
+                order.map(|order| Reply::TooManyInterceptors(matches!(order, Err(OrderError::TooMany(_)))))
             }
-            Question::WaitHook => self.has_wait_hook(pod).await.map(Reply::from),
+            Question::WaitHook => self.has_wait_hook(pod).await.map(Reply::WaitHook),
         };
         let mut answers = lock(&self.answers);
         // If the lookup failed, keep the last answer, because changing it during an outage could start or cancel an eviction.
@@ -349,6 +336,14 @@ impl InterceptorLookups {
 }
 
 impl Question {
+    const fn yes(self) -> Reply {
+        match self {
+            Self::LiftsProtection => Reply::LiftsProtection(ProtectionLift::Lifted),
+            Self::TooManyInterceptors => Reply::TooManyInterceptors(true),
+            Self::WaitHook => Reply::WaitHook(true),
+        }
+    }
+
     /// Whether the answer can change what this drain does with the pod.
     fn matters(self, state: &ClusterState, drain: &Maintenance, pod: &PodFacts) -> bool {
         match self {

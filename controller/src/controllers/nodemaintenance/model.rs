@@ -233,6 +233,14 @@ pub struct NodeFacts {
     pub load_balancing: LoadBalancing,
 }
 
+impl NodeFacts {
+    /// Whether the node's record names the maintenance.
+    pub(super) fn records(&self, maintenance: &Maintenance) -> bool {
+        let mut named = self.record.iter().flat_map(|record| &record.maintenances);
+        named.any(|one| one.is(&maintenance.name, &maintenance.uid))
+    }
+}
+
 /// Whether external load balancers may send traffic to a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LoadBalancing {

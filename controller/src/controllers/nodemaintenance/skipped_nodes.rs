@@ -14,13 +14,12 @@ pub(super) fn skip_nodes(maintenances: &mut [Maintenance], nodes: &mut [NodeFact
     for maintenance in &mut *maintenances {
         for index in std::mem::take(&mut maintenance.nodes) {
             let Some(node) = nodes.get(index) else { continue };
-            let mut recorded = node.record.iter().flat_map(|record| &record.maintenances);
             if is_released(node, maintenance) {
                 maintenance
                     .skipped_nodes
                     .insert(node.name.clone(), SkippedNodeReason::Released);
             } else if (maintenance.is_restored || maintenance.returned_node.is_some())
-                && !recorded.any(|one| one.is(&maintenance.name, &maintenance.uid))
+                && !node.records(maintenance)
             {
                 maintenance
                     .skipped_nodes

@@ -139,10 +139,7 @@ fn node_statuses(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Vec<
         (one.is_drained(), !one.has_targets(), &one.node.facts.name)
     }
     let mut nodes = progress.nodes_of(maintenance);
-    nodes.retain(|one| {
-        let mut recorded = one.node.record.iter().flat_map(|record| &record.maintenances);
-        recorded.any(|named| named.is(&maintenance.name, &maintenance.uid))
-    });
+    nodes.retain(|one| one.node.facts.records(maintenance.facts));
     nodes.sort_by_key(order);
     let mut bytes = 0;
     nodes

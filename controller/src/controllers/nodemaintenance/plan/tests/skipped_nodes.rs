@@ -66,3 +66,24 @@ fn a_released_node_is_left_alone_by_that_maintenance_only() {
     observe(&mut cluster);
     assert_eq!(cluster.requested_uids(), ["uid-1", "uid-2"]);
 }
+
+/// A listed node without a record is taken for a restore, and the other maintenance may remove its record at any time.
+#[test]
+fn a_node_is_not_listed_while_it_has_only_the_record_of_another_maintenance() {
+    let mut cluster = Cluster::default();
+    let node = cluster.node("one");
+    cluster.pods(node, 1, 0);
+    cluster.maintenance("failed", &[node], &full_plan());
+    cluster.settle();
+    let next = cluster.maintenance("next", &[node], &full_plan());
+    let record = cluster.state.nodes[node].record.clone();
+    for _ in 0..3 {
+        cluster.execute();
+        // The write to the node has failed.
+        cluster.state.nodes[node].record.clone_from(&record);
+    }
+    assert!(cluster.status(next).drain_status.is_some());
+    assert_eq!(cluster.status(next).node_statuses, []);
+    cluster.settle();
+    assert_eq!(cluster.status(next).node_statuses.len(), 1);
+}

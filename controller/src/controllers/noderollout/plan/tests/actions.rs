@@ -240,6 +240,18 @@ fn a_job_fails_by_itself_if_its_pod_is_evicted() {
 }
 
 #[test]
+fn a_job_whose_pod_was_evicted_is_reported_as_half_done() {
+    let mut world = World::new(1, &job(false));
+    let name = world.settle().entry("n1").job;
+    // As Kubernetes's Job controller words it.
+    let message = "Pod shop/a has condition DisruptionTarget matching FailJob rule at index 0";
+    let failed = json!({"type": "Failed", "status": "True", "reason": "PodFailurePolicy", "message": message});
+    world.set_job_status(&name, &json!({"conditions": [failed]}));
+    assert_eq!(world.settle().state(), "n1=Failed/JobFailed");
+    assert!(world.entry("n1").message.contains("may be half done"));
+}
+
+#[test]
 fn a_job_that_fails_or_is_deleted_fails_its_node() {
     for is_deleted in [false, true] {
         let mut world = World::new(1, &job(false));
