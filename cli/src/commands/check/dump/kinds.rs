@@ -22,6 +22,16 @@ use kube::api::ApiResource;
 
 use crate::api::ApiKind;
 
+/// The resources from which `check` concludes that Drydock or a webhook protects pods. A mere manifest protects nothing, so
+/// `Dump` removes manifests of these resources from the dump.
+pub(super) const PROTECTING_RESOURCES: [&str; 5] = [
+    "apiservices",
+    "evictionhooks",
+    "evictioninterceptors",
+    "mutatingwebhookconfigurations",
+    "validatingwebhookconfigurations",
+];
+
 pub(crate) struct KnownKind {
     pub(crate) resource: ApiResource,
     /// Whether `check` tells the user if a dump has no object of this kind. For EvictionHooks, `Dump::open` decides that instead.

@@ -14,6 +14,7 @@ mod lease;
 mod tests;
 mod text;
 pub(super) mod unapplied;
+mod wrapped;
 mod yaml;
 
 use std::borrow::Cow;
@@ -34,25 +35,17 @@ use serde_json::Value;
 use self::api::Objects;
 use self::duplicates::DuplicateChoice;
 use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
-use self::kinds::{KNOWN, KnownKind};
+use self::kinds::{KNOWN, KnownKind, PROTECTING_RESOURCES};
+use self::paths::{dumps_in, is_diagnostic, name_of};
 use self::text::{DumpText, Sink};
 use self::unapplied::{Unapplied, without_nulls};
+use self::wrapped::WrappedObject;
 use crate::api::Session;
 use crate::error::Error;
 use crate::output::{abridged, counted};
 use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
 use crate::unread::UnreadResource;
-
-/// The resources from which `check` concludes that Drydock or a webhook protects pods. A mere manifest protects nothing, so
-/// `drop_unapplied` removes manifests of these resources from the dump.
-const PROTECTING_RESOURCES: [&str; 5] = [
-    "apiservices",
-    "evictionhooks",
-    "evictioninterceptors",
-    "mutatingwebhookconfigurations",
-    "validatingwebhookconfigurations",
-];
 
 /// A namespace and a name.
 type Key = (String, String);
@@ -86,6 +79,8 @@ pub(crate) struct Dump {
     unidentified: Vec<String>,
     /// How many documents were skipped because nothing shows that they are Kubernetes objects.
     foreign_documents: usize,
+    /// The objects inside those documents that could block a drain, each with the name of its file.
+    wrapped: Vec<(WrappedObject, String)>,
     packer: TextPacker,
     pod_packer: PodPacker,
     /// Whether any pod has a resourceVersion.
@@ -137,6 +132,11 @@ impl Dump {
             .find(|(key, _)| !dump.positions.contains_key(key))
         {
             return Err(error);
+        }
+        for (object, file) in &dump.wrapped {
+            let name = object.name_if_absent(&dump.objects);
+            dump.unidentified
+                .extend(name.map(|name| format!("{name} in {file}")));
         }
         if dump.pods.is_empty() {
             if let Some(objects) = dump.describe_unidentified() {
@@ -210,6 +210,14 @@ impl Dump {
         for name in self.unidentified.iter_mut().skip(unidentified_before) {
             *name = format!("{name} in {}", name_of(path));
         }
+        for (_, file) in self
+            .wrapped
+            .iter_mut()
+            .rev()
+            .take_while(|(_, file)| file.is_empty())
+        {
+            *file = name_of(path);
+        }
         for (key, line) in self.manifests.drain(..) {
             let error = failed(DumpError::NoStatus(line, truncated(&key.1).into_owned()));
             manifests.push((key, error));
@@ -252,6 +260,10 @@ impl Dump {
             self.unidentified
                 .extend(lacks_type.then(|| stored_name(json)).flatten());
             self.unapplied.add_other(api_version, kind);
+            if kind.is_empty() {
+                let wrapped = WrappedObject::all_in(json).into_iter();
+                self.wrapped.extend(wrapped.map(|one| (one, String::new())));
+            }
             return self.within_limit(0);
         };
         let resource = &known.resource;
@@ -373,7 +385,7 @@ impl Dump {
     }
 
     fn within_limit(&self, more: usize) -> Result<(), DumpError> {
-        if self.count + self.unidentified.len() + more > MAX_OBJECTS {
+        if self.count + self.unidentified.len() + self.wrapped.len() + more > MAX_OBJECTS {
             return Err(DumpError::TooManyObjects);
         }
         Ok(())

@@ -602,3 +602,27 @@ fn another_programs_document_is_skipped_and_counted_but_a_cut_list_is_not() {
         assert_eq!(read(text.as_bytes()).unwrap().foreign_documents, 0);
     }
 }
+
+#[test]
+fn a_pdb_inside_a_wrapper_is_named_unless_the_dump_has_it() {
+    let metadata = json!({"name": "web", "namespace": "shop", "uid": "u"});
+    let budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata});
+    let event = json!({"type": "ADDED", "object": budget});
+    for wrapper in [
+        json!([event]),
+        event,
+        json!({"changed": false, "resources": [budget]}),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let write =
+            |name: &str, value: &Value| fs::write(directory.path().join(name), value.to_string()).unwrap();
+        let absent = || Dump::read(&[directory.path().to_owned()]).unwrap().unidentified;
+        write("pods.json", &list());
+        write("events.json", &wrapper);
+        let file = directory.path().join("events.json");
+        let expected = format!("a wrapper of poddisruptionbudgets shop/web in {}", file.display());
+        assert_eq!(absent(), [expected], "{wrapper}");
+        write("pdb.json", &budget);
+        assert!(absent().is_empty(), "{wrapper}");
+    }
+}

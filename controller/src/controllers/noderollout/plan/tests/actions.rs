@@ -245,7 +245,8 @@ fn a_job_whose_pod_was_evicted_is_reported_as_half_done() {
     let name = world.settle().entry("n1").job;
     // As Kubernetes's Job controller words it.
     let message = "Pod shop/a has condition DisruptionTarget matching FailJob rule at index 0";
-    let failed = json!({"type": "Failed", "status": "True", "reason": "PodFailurePolicy", "message": message});
+    let failed =
+        json!({"type": "Failed", "status": "True", "reason": "PodFailurePolicy", "message": message});
     world.set_job_status(&name, &json!({"conditions": [failed]}));
     assert_eq!(world.settle().state(), "n1=Failed/JobFailed");
     assert!(world.entry("n1").message.contains("may be half done"));
