@@ -206,10 +206,12 @@ impl Judge<'_> {
         let (others, wanted) = self.availability_except(loss, |other| {
             self.is_unknown(loss, other) && !self.was_foreseeable(loss, other)
         });
+        // Under a notice, a hook asks each PDB by itself. `Two` forbids evictions only as a pair: each allows every disruption.
+        let starts_under_notice = others + 1 >= wanted || loss.app.budget == Budget::Two;
         let excuse = || {
             first_of([
                 (
-                    self.facts.is_doomed(pod, loss.change.seen) && others + 1 >= wanted,
+                    self.facts.is_doomed(pod, loss.change.seen) && starts_under_notice,
                     "spot notice",
                 ),
                 (self.got_slot_unready(loss), "unready when its hook began"),
