@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::json;
 
 use crate::names::{MAX_NAME_BYTES, sanitized};
@@ -62,6 +63,15 @@ fn is_data_store(template: &PodTemplateSpec) -> bool {
     let containers = template.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = containers.flat_map(|one| one.ports.iter().flatten());
     ports.any(|port| DATA_PORTS.contains(&port.container_port))
+}
+
+/// Whether the Service offers, or leads to, the port of a data store.
+pub(crate) fn has_data_port(service: &Service) -> bool {
+    let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    ports.any(|one| {
+        let is_used = |port: &i32| one.port == *port || one.target_port == Some(IntOrString::Int(*port));
+        DATA_PORTS.iter().any(is_used)
+    })
 }
 
 /// Who would revert a manual change of the object: its owner, or else the deployment tool that tracks it.

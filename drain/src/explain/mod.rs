@@ -120,6 +120,8 @@ pub struct RelatedObjects {
     pub workloads: Workloads,
     /// The PVCs of the pod's namespace. Needed only for a pod of a Deployment or an Argo Rollout that mounts one.
     pub claims: Vec<PersistentVolumeClaim>,
+    /// By the UID of a pod of a Deployment or an Argo Rollout, a `ResourceQuota` that allows no further pod like it.
+    pub full_quotas: HashMap<String, String>,
     /// The controller's `--surge`. This field and the next four are needed only for a pod of a Deployment or an Argo Rollout.
     pub surge: SurgeMode,
     /// The controller's `--surge-workloads`.

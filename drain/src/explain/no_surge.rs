@@ -139,6 +139,14 @@ fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: Surge
         }
         (Err(skip), _) => return Some(skip.to_string()),
         (Ok(SurgeMethod::EvictFirst(obstacle)), _) => return Some(obstacle.to_string()),
+        _ if let Some(quota) = pod
+            .metadata
+            .uid
+            .as_ref()
+            .and_then(|uid| facts.related.full_quotas.get(uid)) =>
+        {
+            return Some(format!("the ResourceQuota {quota} allows no further pod"));
+        }
         _ if scheduling::pending_sibling(facts).is_some() => {
             "the scheduler finds no node for another pod of the workload"
         }

@@ -258,6 +258,18 @@ impl<'a> QuotaAdmission<'a> {
     }
 }
 
+/// The name of a quota that allows no further pod like this one.
+#[must_use]
+pub fn full_quota<'q>(quotas: &'q [ResourceQuota], pod: &Pod) -> Option<&'q str> {
+    let needed = QuotaUsage::of(pod);
+    let full = quotas.iter().find(|quota| {
+        quota.metadata.namespace == pod.metadata.namespace
+            && is_in_scope(quota, pod)
+            && lacks_room(quota, |name| needed.get(name), |_| 0)
+    });
+    Some(full?.metadata.name.as_deref().unwrap_or_default())
+}
+
 /// Whether the quota lacks the `needed` amount of one of its resources, although the `freed` amount is no longer used.
 fn lacks_room(quota: &ResourceQuota, needed: impl Fn(&str) -> i128, freed: impl Fn(&str) -> i128) -> bool {
     let Some(status) = &quota.status else {

@@ -115,6 +115,7 @@ pub(super) fn findings<'a>(
     findings
 }
 
+const OPEN_PDB: &str = "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.";
 const NO_ROOM: &str = "there is no room for a replacement";
 const MAKE_ROOM: &str = "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, \
     run check with --spare-nodes 1.";
@@ -126,6 +127,10 @@ const fn surge_change(outcome: &SurgeOutcome) -> Option<SurgeChange> {
             Some(SurgeChange::MaxSurge)
         }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) => Some(SurgeChange::RollingUpdate),
+        SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(_) | NoSurgeReason::Coordinator(_)) => {
+            Some(SurgeChange::LiftGuards)
+        }
+        SurgeOutcome::Skipped(NoSurgeReason::Off | NoSurgeReason::RolloutsOff) => Some(SurgeChange::TurnOn),
         _ => None,
     }
 }
@@ -154,22 +159,12 @@ pub(super) fn with_surge_advice(
             finding.cause = format!("{}, and {NO_ROOM}", finding.summary());
             return finding.with_remedy(MAKE_ROOM);
         }
-        SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(volume)) => (
-            skip,
-            no_second_writer(volume),
-            Some(
-                "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may write to \
-                the volume at once, see docs/guides/surge.md#lift-the-guards.",
-            ),
-        ),
-        SurgeOutcome::Skipped(skip @ NoSurgeReason::Coordinator(_)) => (
-            skip,
-            skip.to_string(),
-            Some(
-                "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may control \
-                the same workers, see docs/guides/surge.md#lift-the-guards.",
-            ),
-        ),
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(volume)) => {
+            (skip, no_second_writer(volume), Some(OPEN_PDB))
+        }
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::Coordinator(_)) => {
+            (skip, skip.to_string(), Some(OPEN_PDB))
+        }
         SurgeOutcome::Skipped(skip @ NoSurgeReason::NotAnnotated(_)) => (skip, skip.to_string(), None),
         _ => return finding,
     };
@@ -245,30 +240,21 @@ fn remedy(
         SurgeOutcome::Skipped(NoSurgeReason::NoNode)
         | SurgeOutcome::Aborted(_)
         | SurgeOutcome::TimesOut(..) => MAKE_ROOM,
-        SurgeOutcome::Skipped(NoSurgeReason::Off | NoSurgeReason::RolloutsOff) => {
-            "Let Drydock start a replacement first: see surge.mode and surge.argoRollouts in the chart."
-        }
         _ if is_alone && has_more_replicas => {
             "Wait for the other replicas, or repair them, before you drain."
         }
         _ if operators::custom_ancestor(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
             "If the application supports two replicas, configure its operator to run two, with a PDB."
         }
-        SurgeOutcome::Skipped(NoSurgeReason::Coordinator(_)) => {
-            "Accept the downtime. Only if two instances may control the same workers, see docs/guides/surge.md#lift-the-guards."
+        SurgeOutcome::Skipped(NoSurgeReason::Coordinator(_) | NoSurgeReason::SecondWriter(_)) => {
+            "Accept the downtime."
         }
-        SurgeOutcome::Skipped(NoSurgeReason::Recreate) if has_exclusive_claim => {
-            "Accept the downtime. Only if two instances may share the data, use a ReadWriteMany volume and the strategy \
-                RollingUpdate, and see docs/guides/surge.md#lift-the-guards."
-        }
-        SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(..)) => {
-            "Accept the downtime. Only if two instances may write to the volume at once, see docs/guides/surge.md#lift-the-guards."
+        SurgeOutcome::Skipped(NoSurgeReason::Recreate | NoSurgeReason::ExclusiveClaim(_))
+            if has_exclusive_claim =>
+        {
+            "Accept the downtime: only one node at a time can mount the volume."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Pinned) => "Let the workload's pods run on other nodes too.",
-        SurgeOutcome::Skipped(NoSurgeReason::ExclusiveClaim(_)) => {
-            "Accept the downtime. Only if two instances may share the data, use a ReadWriteMany volume, and see \
-                docs/guides/surge.md#lift-the-guards."
-        }
         // Do not advise a second PDB: the eviction API rejects a pod that has two. See
         // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>.
         _ if !is_alone && last.budget.is_some_and(lets_one_go) => return None,

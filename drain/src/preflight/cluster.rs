@@ -135,7 +135,7 @@ impl<'a> IndexedCluster<'a> {
         cluster
     }
 
-    fn services_of(&self, pod: &Pod) -> impl Iterator<Item = &'a Service> {
+    pub(super) fn services_of(&self, pod: &Pod) -> impl Iterator<Item = &'a Service> {
         let (facts, positions) = (self.facts, self.services.candidates(&pod.metadata).into_iter());
         let services = positions.filter_map(|position| facts.services.get(position));
         services.filter(|one| {

@@ -67,6 +67,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 pub use self::activity::{InterceptorActivity, interceptor_activity};
+pub use self::admission::full_quota;
 pub use self::blocked::blocked_nodes;
 use self::cluster::IndexedCluster;
 pub use self::doubt::Doubt;

@@ -12,7 +12,7 @@ use super::check::predict;
 use super::facts::ClusterFacts;
 use super::outcome::UpgradeOutcome;
 use super::report::SurgeChange;
-use super::surge_advice::{self, Changes, Key, trial};
+use super::surge_advice::{self, Changes, Key, Objections, trial};
 use super::upgrade::{
     DrainerKind, Proposal, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
 };
@@ -32,8 +32,9 @@ pub fn propose(
     now: Timestamp,
     present: &mut UpgradePrediction,
 ) {
+    let mut objections = Objections::new();
     if !scenario.is_rollout {
-        add_proposals(facts, scenario, now, present);
+        add_proposals(facts, scenario, now, present, &mut objections);
     }
     let mut changes = Changes::new();
     for workload in present.workloads.iter().filter(|one| one.proposal.is_none()) {
@@ -48,6 +49,7 @@ pub fn propose(
     if !changes.is_empty() {
         let after = trial(facts, &changes, |facts| predict(facts, scenario, now));
         helped.extend(after.workloads.iter().filter(|one| is_helped(one)).map(key));
+        objections.extend(after.workloads.iter().filter_map(objection));
     }
     for workload in &mut present.workloads {
         let own = key(workload);
@@ -61,7 +63,13 @@ pub fn propose(
                     one.remedy = Some(surge_advice::remedy(facts, &own, change, one.check));
                 }
                 (Some(SurgeChange::OnlyOptIn), None) => {
-                    surge_advice::explain_refusal(facts, &own, &mut one.message.text, &mut one.cause);
+                    surge_advice::explain_refusal(
+                        facts,
+                        &own,
+                        &objections,
+                        &mut one.message.text,
+                        &mut one.cause,
+                    );
                     if one.check == Check::SingleReplica {
                         one.remedy.get_or_insert("Accept the downtime, or run two replicas with a PDB if the application supports that.");
                     }
@@ -77,6 +85,7 @@ fn add_proposals(
     scenario: &UpgradeScenario,
     now: Timestamp,
     present: &mut UpgradePrediction,
+    objections: &mut Objections,
 ) {
     let candidates = present.workloads.iter();
     let mut proposals: Proposals = candidates
@@ -88,6 +97,7 @@ fn add_proposals(
         }
         let changes = proposals.keys().map(|key| (key.clone(), SurgeChange::OnlyOptIn));
         let after = trial(facts, &changes.collect(), |facts| predict(facts, scenario, now));
+        objections.extend(after.workloads.iter().filter_map(objection));
         let mut is_final = true;
         for one in after.workloads.iter().filter(|one| !is_helped(one)) {
             // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
@@ -106,6 +116,14 @@ fn add_proposals(
 
 fn key(workload: &WorkloadPrediction) -> Key {
     (workload.namespace.clone(), workload.name.clone())
+}
+
+fn objection(tried: &WorkloadPrediction) -> Option<(Key, (String, String))> {
+    let found = tried
+        .findings
+        .iter()
+        .find(|one| surge_advice::is_objection(one.check))?;
+    Some((key(tried), (found.cause.clone(), found.message.text.clone())))
 }
 
 fn has(workload: &WorkloadPrediction, check: Check) -> bool {

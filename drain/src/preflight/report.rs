@@ -33,6 +33,10 @@ pub enum SurgeChange {
     MaxSurge,
     /// It has to replace the strategy `Recreate`.
     RollingUpdate,
+    /// It has to consent to a second writer or coordinator, with `surge: always`.
+    LiftGuards,
+    /// Nothing, but the chart has to turn surges on for its kind.
+    TurnOn,
 }
 
 /// A problem or a notable fact that a drain will run into.

@@ -282,7 +282,7 @@ impl<'a> Simulation<'a> {
             findings.extend(defeated_opt_in(cluster.facts, found, surge_outcome));
             if surge_outcome.is_surged() {
                 findings.extend(losses::shared_claim(cluster, pod));
-                findings.extend(data_store(cluster.facts, pod));
+                findings.extend(data_store(cluster, pod));
             }
             findings.extend(invalid_annotations(cluster.facts, pod));
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::facts::ClusterFacts;
 use super::report::{Finding, Severity, SurgeChange};
 use crate::checks::Check;
-use crate::surge::{NoSurgeReason, PodChoice, SURGE_ANNOTATION};
+use crate::surge::{ALWAYS, NoSurgeReason, PodChoice, SURGE_ANNOTATION, SurgeMode};
 use crate::workloads::WorkloadSummary;
 
 /// The namespace and name of a workload.
@@ -20,7 +20,7 @@ pub(super) fn trial<T>(
     changes: &Changes,
     predict: impl FnOnce(&ClusterFacts) -> T,
 ) -> T {
-    let mut originals = Vec::new();
+    let (mut originals, settings) = (Vec::new(), (facts.surge, facts.surges_rollouts));
     for (key, change) in changes {
         let Some(workload) = facts.workloads.get_mut(key) else {
             continue;
@@ -33,10 +33,18 @@ pub(super) fn trial<T>(
         match (change, &mut workload.deployment) {
             (SurgeChange::MaxSurge, Some(one)) => (one.max_surge, one.has_own_max_surge) = (1, true),
             (SurgeChange::RollingUpdate, Some(one)) => one.is_recreated = false,
+            (SurgeChange::LiftGuards, _) => {
+                annotations.insert(SURGE_ANNOTATION.to_owned(), ALWAYS.to_owned());
+            }
+            (SurgeChange::TurnOn, _) if facts.surge == SurgeMode::Off => {
+                (facts.surge, facts.surges_rollouts) = (SurgeMode::Annotated, true);
+            }
+            (SurgeChange::TurnOn, _) => facts.surges_rollouts = true,
             _ => {}
         }
     }
     let result = predict(facts);
+    (facts.surge, facts.surges_rollouts) = settings;
     for (key, original) in originals {
         if let Some(workload) = facts.workloads.get_mut(key) {
             *workload = original;
@@ -49,7 +57,7 @@ pub(super) fn trial<T>(
 pub(super) fn is_worth_trying(facts: &ClusterFacts, (namespace, name): &Key, change: SurgeChange) -> bool {
     let (workload, needs_edit) = (
         facts.workloads.get(namespace, name),
-        change != SurgeChange::OnlyOptIn,
+        !matches!(change, SurgeChange::OnlyOptIn | SurgeChange::TurnOn),
     );
     workload.is_some_and(|one| one.deployment.is_some() && one.why_no_surge_is_advised(needs_edit).is_none())
 }
@@ -88,29 +96,63 @@ pub(super) fn remedy(facts: &ClusterFacts, key: &Key, change: SurgeChange, check
         (SurgeChange::RollingUpdate, false) => {
             "If two instances may run at once, use the strategy RollingUpdate."
         }
+        (SurgeChange::LiftGuards, _) if check == Check::BudgetNever => {
+            "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may share their \
+                volumes and workers, see docs/guides/surge.md#lift-the-guards."
+        }
+        (SurgeChange::LiftGuards, _) => {
+            "Accept the downtime. Only if two instances may share their volumes and workers, see \
+                docs/guides/surge.md#lift-the-guards."
+        }
+        (SurgeChange::TurnOn, _) => {
+            "If two instances may run at once, turn surges on: see surge.mode and surge.argoRollouts in the chart. check then says \
+                whether the workload has to opt in."
+        }
     }
 }
+
+/// By workload, the cause and the message of a finding of its trial that [speaks against](is_objection) its opt-in.
+pub(super) type Objections = BTreeMap<Key, (String, String)>;
 
 /// Adds why no opt-in is advised to the message and the cause of a finding that blames the lack of one.
 pub(super) fn explain_refusal(
     facts: &ClusterFacts,
-    (namespace, name): &Key,
+    key: &Key,
+    objections: &Objections,
     message: &mut String,
     cause: &mut String,
 ) {
-    let why = facts
-        .workloads
-        .get(namespace, name)
-        .and_then(|one| one.why_no_surge_is_advised(false));
-    let why = why.unwrap_or("a simulation does not confirm that it helps");
-    *message = format!("{message} No opt-in is proposed, since {why}.");
+    let workload = facts.workloads.get(&key.0, &key.1);
+    let (why, detail) = match (
+        workload.and_then(|one| one.why_no_surge_is_advised(false)),
+        objections.get(key),
+    ) {
+        (Some(why), _) => (why.to_owned(), String::new()),
+        (None, Some((cause, message))) => (format!("with one, {cause}"), format!(" {message}")),
+        (None, None) => (
+            "a simulation does not confirm that it helps".to_owned(),
+            String::new(),
+        ),
+    };
+    *message = format!("{message} No opt-in is proposed, since {why}.{detail}");
     *cause = format!("{cause}; no opt-in is proposed, since {why}");
 }
 
 /// Whether a finding of this check rules out the advice, even if the workload stays up. The owner of an invalid annotation may
 /// have meant to opt out.
 pub(super) const fn rules_out_advice(check: Check) -> bool {
-    matches!(check, Check::SharedVolume | Check::InvalidAnnotation)
+    matches!(
+        check,
+        Check::DataStore | Check::SharedVolume | Check::InvalidAnnotation
+    )
+}
+
+/// Whether a finding of this check says why the surge of a trial does harm, or fails.
+pub(super) const fn is_objection(check: Check) -> bool {
+    matches!(
+        check,
+        Check::DataStore | Check::SharedVolume | Check::ReplacementUnschedulable
+    )
 }
 
 /// Gives the findings of one drain the remedies that a trial with `predict` confirms.
@@ -154,6 +196,11 @@ pub(super) fn for_drain(
         one.severity == Severity::Blocks || one.check.is_outage() || rules_out_advice(one.check)
     });
     let helped = &having(|one| one.check == Check::Surged) - &harmed;
+    let mut objections = Objections::new();
+    for one in after.iter().filter(|one| is_objection(one.check)) {
+        let words = |key| (key, (one.cause.clone(), one.message.clone()));
+        objections.extend(workloads(one).into_iter().map(words));
+    }
     for finding in findings {
         let keys = workloads(finding);
         let Some((change, key)) = finding.surge_change.zip(keys.first()) else {
@@ -164,7 +211,7 @@ pub(super) fn for_drain(
             .find(|key| !(helped.contains(*key) && changes.contains_key(*key)))
         {
             if change == SurgeChange::OnlyOptIn {
-                explain_refusal(facts, key, &mut finding.message, &mut finding.cause);
+                explain_refusal(facts, key, &objections, &mut finding.message, &mut finding.cause);
             }
         } else {
             finding.remedy = Some(remedy(facts, key, change, finding.check));

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::admission::QuotaAdmission;
+use super::cluster::IndexedCluster;
 use super::disruptions::SimulatedDisruptions;
 use super::facts::ClusterFacts;
 use super::parsed_pod::ParsedPod;
@@ -27,7 +28,7 @@ use crate::surge::{
     PodChoice, PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode,
     SurgeOptIn, TemplateFacts,
 };
-use crate::workloads::WorkloadSummary;
+use crate::workloads::{WorkloadSummary, has_data_port};
 use crate::{budgets, karpenter, pod_fields, pods, role};
 
 const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replacement first";
@@ -171,9 +172,11 @@ pub(super) fn defeated_opt_in(
     Some(finding.because(format!("the opt-in has no effect, since {why}")))
 }
 
-/// Warns if the surged pod's workload looks like a data store.
-pub(super) fn data_store(facts: &ClusterFacts, pod: &Pod) -> Option<Finding> {
-    let workload = facts.workloads.of(pod).filter(|one| one.is_data_store)?;
+/// Warns if the surged pod's workload looks like a data store. A container need not declare its ports, so those of its Services
+/// count too.
+pub(super) fn data_store(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Finding> {
+    let workload = cluster.facts.workloads.of(pod);
+    let workload = workload.filter(|one| one.is_data_store || cluster.services_of(pod).any(has_data_port))?;
     let message = format!(
         "{} has the port of a data store. While a replacement starts first (a surge), each pod answers from data of its own.",
         workload.name

@@ -3,7 +3,7 @@
 //! A hook is an EvictionHook. An interceptor is a step that runs before a pod's eviction. A pod "leaves last" if its eviction
 //! waits until other pods have left its node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
@@ -12,10 +12,11 @@ use drydock_drain::interceptors::heartbeat_policies;
 use drydock_drain::placement;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
+use drydock_drain::preflight::full_quota;
 use drydock_drain::surge::ReplicaSetOwner;
 use drydock_drain::{pod_fields, pods, trim};
 use futures_util::FutureExt as _;
-use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod};
+use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, ResourceQuota};
 use kube::api::ListParams;
 
 use crate::api::Session;
@@ -72,7 +73,17 @@ pub(super) async fn related_objects(
         }
         read.all_as("nodes", |node| Some(trim::node(node))).await
     };
-    let of_surges = async { Ok(Box::pin(surge_settings(session, &read, &surgeable)).await) };
+    let of_surges = async {
+        let (settings, quotas) = tokio::join!(
+            Box::pin(surge_settings(session, &read, &surgeable)),
+            Box::pin(read.within("ResourceQuotas", &surgeable)),
+        );
+        let full_quotas = full_quotas(&quotas?, shown);
+        Ok(RelatedObjects {
+            full_quotas,
+            ..settings
+        })
+    };
     let of_workloads = &namespaces | &surgeable;
     let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, of_surges, rules) = tokio::try_join!(
         read.within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod))),
@@ -98,6 +109,11 @@ pub(super) async fn related_objects(
         lacks_heartbeat_policies: rules.is_none(),
         ..of_surges
     })
+}
+
+fn full_quotas(quotas: &[ResourceQuota], shown: &[Facts<'_>]) -> HashMap<String, String> {
+    let of_pod = |pod: &Pod| Some((pod.metadata.uid.clone()?, full_quota(quotas, pod)?.to_owned()));
+    shown.iter().filter_map(|facts| of_pod(facts.pod?)).collect()
 }
 
 /// The controller's settings and those Namespaces that can be read, which decide whether a workload has opted in to surges.

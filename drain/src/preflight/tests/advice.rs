@@ -252,3 +252,72 @@ fn preflight_and_rollouts_advise_an_opt_in_only_if_it_helps() {
         }
     }
 }
+
+/// All that `preflight` and `check` say.
+fn words(scene: &Scene) -> [String; 2] {
+    [
+        json!(scene.with("drain", json!(["a"])).predict().findings),
+        json!(proposal(scene, &chart_defaults())),
+    ]
+    .map(|all| all.to_string())
+}
+
+#[test]
+fn a_refused_opt_in_says_what_its_trial_has_found() {
+    let service = |port: Value| {
+        let spec = json!({"selector": {"app": "web"}, "ports": [port]});
+        by_default("a").with(
+            "services",
+            json!([{"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}]),
+        )
+    };
+    for (scene, why) in [
+        (service(json!({"port": 6379})), "data store"),
+        (service(json!({"port": 80, "targetPort": 5432})), "data store"),
+        (
+            by_default("a").with("quotas", super::surges::quota("1", "1")),
+            "the ResourceQuota",
+        ),
+    ] {
+        for text in words(&scene) {
+            assert!(
+                text.contains("No opt-in is proposed") && text.contains(why),
+                "{text}"
+            );
+            assert!(!text.contains("surge=true"), "{text}");
+        }
+    }
+    assert!(
+        words(&service(json!({"port": 80})))
+            .iter()
+            .all(|text| text.contains("surge=true"))
+    );
+}
+
+#[test]
+fn lifting_the_guards_and_turning_surges_on_are_advised_only_if_they_help() {
+    for (scene, advice) in [
+        (super::second_writer::writer("a"), "#lift-the-guards"),
+        (super::second_writer::writer("a").pdb(1, 1), "#lift-the-guards"),
+        (by_default("a").with("surge", "off"), "surge.mode"),
+    ] {
+        let full = scene.with("quotas", super::surges::quota("1", "1"));
+        for (helped, in_vain) in words(&scene).iter().zip(words(&full)) {
+            assert!(
+                helped.contains(advice) && !in_vain.contains(advice),
+                "{helped} {in_vain}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_quota_is_full_only_for_its_own_namespace() {
+    let with = |hard| scene("a").with("quotas", super::surges::quota("1", hard));
+    let is_full = |scene: Scene| {
+        let facts = scene.facts();
+        crate::preflight::full_quota(&facts.quotas, &facts.pods[0].unpack().pod).is_some()
+    };
+    assert!(is_full(with("1")) && !is_full(with("2")));
+    assert!(!is_full(with("1").with("quotas.0.metadata.namespace", "other")));
+}

@@ -635,7 +635,7 @@ fn a_pdb_may_run_out_while_replacements_wait_for_devices() {
 #[test]
 fn no_remedy_makes_a_rollout_or_a_drain_hang() {
     let recreated = upgraded("a").with("deployment.spec.strategy.type", "Recreate");
-    assert!(recreated.volume(&json!({})).mentions("ReadWriteMany volume and"));
+    assert!(recreated.volume(&json!({})).mentions("only one node at a time"));
     let lax = upgraded("aa").owned_by("StatefulSet").pdb(2, 0);
     assert!(lax.ends("Down Down").mentions("Give the PDB maxUnavailable: 1"));
 }

@@ -5,10 +5,11 @@ use serde_json::json;
 
 use super::Scene;
 use super::check::upgraded;
-use crate::preflight::check::UpgradeOutcome;
+use super::opt_in::proposal;
+use crate::preflight::check::{UpgradeOutcome, UpgradeScenario};
 use crate::surge::{DEPLOYMENT_INTERCEPTOR, SURGE_ANNOTATION};
 
-fn writer(pods: &str) -> Scene {
+pub(super) fn writer(pods: &str) -> Scene {
     upgraded(pods)
         .volume(&json!({}))
         .with("claims.0.spec.accessModes", json!(["ReadWriteMany"]))
@@ -58,7 +59,10 @@ fn only_the_workload_itself_consents_to_a_second_writer() {
 fn the_pdb_of_an_only_writer_blocks_and_its_finding_names_the_volume() {
     writer("a").says("will be down");
     writer("a").pdb(1, 1).says("stays up while its PDB blocks");
-    let upgrade = writer("a").pdb(1, 1).ends("Blocks Blocks").upgrade(0);
+    let upgrade = proposal(
+        writer("a").pdb(1, 1).ends("Blocks Blocks"),
+        &UpgradeScenario::default(),
+    );
     let mut findings = upgrade.workloads[0].findings.iter();
     let ours = findings
         .rfind(|one| one.outcome == UpgradeOutcome::Blocks)

@@ -501,6 +501,17 @@ fn an_only_writer_is_offered_the_opt_in_where_that_helps_and_never_a_second_repl
     scene.says("PDB", "surge=always");
     scene.related.surge = SurgeMode::Annotated;
     scene.says("surge=always", "2 replicas");
+    let uid = scene
+        .pod
+        .as_mut()
+        .unwrap()
+        .metadata
+        .uid
+        .get_or_insert_default()
+        .clone();
+    scene.related.full_quotas.insert(uid, "full".to_owned());
+    scene.says("PDB", "surge=always");
+    scene.related.full_quotas.clear();
     scene.request = None;
     scene.related.workloads = web("persistentVolumeClaim", json!({"claimName": "a"}));
     scene.says("volume files", "2 replicas");
