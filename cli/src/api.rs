@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use drydock_connect::Target;
 use drydock_connect::objects::{self, Api, Unreadable};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
@@ -136,6 +137,15 @@ impl Session {
     /// The user's connection flags, for suggested commands.
     pub(crate) const fn same_cluster(&self) -> &SameCluster {
         &self.same_cluster
+    }
+
+    /// Makes suggested commands name this session's context, even if the user has not given `--context`.
+    pub(crate) fn name_context_in_commands(&mut self) {
+        if let Some(context) = self.transport.target().and_then(Target::context) {
+            let flags = &mut self.same_cluster.cluster;
+            flags.retain(|(name, _)| *name != "context");
+            flags.push(("context", context.to_owned()));
+        }
     }
 
     /// This session as if `--context` had chosen its cluster.

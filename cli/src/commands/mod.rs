@@ -44,6 +44,8 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
         }
         Command::Cordon { flags, .. } | Command::Uncordon(flags) => session.dry_run = flags.dry_run.mode,
         Command::Rollout(RolloutCommand::Start(flags)) => session.dry_run = flags.dry_run.mode,
+        // The page outlasts a change of kubectl's current context.
+        Command::Ui { .. } => session.name_context_in_commands(),
         _ => {}
     }
     let result = match command {

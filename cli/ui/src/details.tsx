@@ -15,21 +15,24 @@ const selected = () => location.hash.match(/^#((?:node|rollout|maintenance|pod\/
 export function useSelection() {
   const [path, setPath] = useState(selected);
   const opener = useRef<HTMLElement | null>(null);
+  const focusOpener = () => opener.current?.focus();
+  // In a narrow window, nothing else can take the focus until the panel is gone.
+  const afterClose = useRef<(() => void) | undefined>(undefined);
   useLayoutEffect(() => {
     const update = () => {
       opener.current = document.querySelector<HTMLElement>("main :focus") ?? opener.current;
+      afterClose.current = selected() ? undefined : focusOpener;
       setPath(selected());
     };
-    addEventListener("hashchange", update);
-    return () => removeEventListener("hashchange", update);
+    // A link to a fragment sends this event too, whereas Back sends no `hashchange` if the query also changes.
+    addEventListener("popstate", update);
+    return () => removeEventListener("popstate", update);
   }, []);
-  // In a narrow window, nothing else can take the focus until the panel is gone.
-  const afterClose = useRef<(() => void) | undefined>(undefined);
   useLayoutEffect(() => {
     afterClose.current?.();
     afterClose.current = undefined;
   }, [path]);
-  const close = (moveFocus = () => opener.current?.focus()) => {
+  const close = (moveFocus = focusOpener) => {
     // Assigning an empty fragment would scroll to the top.
     history.pushState(null, "", location.pathname + location.search);
     afterClose.current = moveFocus;

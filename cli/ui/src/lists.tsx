@@ -81,11 +81,8 @@ export function OtherDrains({ state: { otherDrains } }: { state: State }) {
   );
 }
 
-export function Blockers({
-  state: { blockers, mayMissBlockers, evictions, otherDrains, rollouts, sources },
-}: {
-  state: State;
-}) {
+export function Blockers({ state }: { state: State }) {
+  const { blockers, mayMissBlockers, hasFullBlockerList, evictions, otherDrains, rollouts, sources } = state;
   const waiting = rollouts.filter((one) => one.blocked || one.state === "Stopped").length;
   const idle = otherDrains.items.filter((one) => !one.isDraining && one.podsLeft > 0).length;
   const row = ({ maintenance, standing, node, pod, reason, message, since }: Blocker) => (
@@ -114,11 +111,17 @@ export function Blockers({
       <Rows {...blockers} row={row} first={FIRST_ROWS} />
       {blockers.total === 0 && (
         <Empty sources={[sources.nodemaintenances, sources.evictionrequests, sources.nodes]}>
-          No eviction is {mayMissBlockers && "known to be "}blocked.
+          No eviction is {(mayMissBlockers || hasFullBlockerList) && "known to be "}blocked.
           {evictions.total > 0 && ` In progress or waiting: ${count(evictions.total, "eviction")}.`}
           {idle > 0 && ` Cordoned with pods left: ${count(idle, "node")}.`}
           {waiting > 0 && ` Blocked or paused: ${count(waiting, "rollout")}.`}
         </Empty>
+      )}
+      {hasFullBlockerList && (
+        <p class="more muted">
+          There may be more: a maintenance reports only its oldest blockers. Select a node to see all of its
+          own.
+        </p>
       )}
       {mayMissBlockers && <p class="more muted">Some nodes that other programs drain were not read.</p>}
     </Card>

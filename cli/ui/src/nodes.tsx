@@ -71,13 +71,12 @@ export function Nodes({
   const only = Object.hasOwn(ALL_SYMBOLS, filter.only) ? filter.only : "";
   const all = state.zones.flatMap((zone) => zone.nodes);
   const text = filter.search.trim().toLowerCase();
-  // The whole name of a rollout or maintenance means only its nodes, although it may be a part of other names.
-  const isGroup = [...state.rollouts, ...state.maintenances].some((one) => one.name === text);
+  // The whole name of a rollout or maintenance that has nodes, such as drain-node-1, does not also mean drain-node-10.
+  const isGroup = all.some((node) => groupsOf(node).includes(text));
   const matches = (zone: Zone, node: Node) =>
     (!only || isIn(node, only)) &&
-    (isGroup
-      ? node.name === text || groupsOf(node).includes(text)
-      : [node.name, zone.name.toLowerCase(), ...groupsOf(node)].some((name) => name.includes(text)));
+    ([node.name, zone.name.toLowerCase()].some((name) => name.includes(text)) ||
+      groupsOf(node).some((name) => (isGroup ? name === text : name.includes(text))));
   const zones = state.zones
     .map((zone) => ({ ...zone, nodes: zone.nodes.filter((node) => matches(zone, node)) }))
     .filter((zone) => zone.nodes.length > 0);

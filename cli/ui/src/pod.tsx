@@ -144,17 +144,20 @@ function Step({ turn, pod, isBlocked }: { turn: Turn; pod: Explanation; isBlocke
           Last heartbeat <Time at={turn.heartbeat} /> ago
         </p>
       )}
-      {isActive && turn.expectedFinish && pod.blocked?.reason !== "HookFailed" && (
-        <p class="muted">
-          {turn.isHook ? "This attempt times out" : "Expected to finish"}{" "}
-          <Time at={turn.expectedFinish} until />
-        </p>
-      )}
-      {isActive && turn.deadline && (
-        <p class="muted">
-          Deadline <Time at={turn.deadline} until />
-        </p>
-      )}
+      {isActive && <End {...turn} hasFailed={pod.blocked?.reason === "HookFailed"} />}
     </li>
+  );
+}
+
+/** Only a hook's `deadline` is shown. Heartbeats keep postponing that of any other step, and the advice says when its wait ends. */
+function End({ isHook, expectedFinish, deadline, hasFailed }: Turn & { hasFailed: boolean }) {
+  const finish = hasFailed ? undefined : expectedFinish;
+  const isCutShort = isHook && deadline && !(finish && Date.parse(finish) < Date.parse(deadline));
+  if (!isCutShort && !finish) return null;
+  const expectation = isHook ? "This attempt times out" : "Expected to finish";
+  return (
+    <p class="muted">
+      {isCutShort ? "Deadline" : expectation} <Time at={isCutShort ? deadline : finish} until />
+    </p>
   );
 }

@@ -2,7 +2,7 @@
 
 import { Fragment } from "preact";
 import { count, moment, number, words } from "./format";
-import type { Advice, Counts, Node, Rollout, RolloutNode, State } from "./types";
+import type { Counts, Node, Rollout, RolloutNode, State } from "./types";
 import { Advices, Badge, Card, Rows, Time } from "./widgets";
 
 /** The parts of the bar from left to right, each with the class that colours it. */
@@ -83,20 +83,17 @@ export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
 
 /** A node's part in the rollouts, with the message and the advice that `rollout status` has for it. The node may be gone. */
 export function Memberships({ name, node, rollouts }: { name: string; node?: Node; rollouts: Rollout[] }) {
-  const names = ({ text, command }: Advice) => `${text} ${command}`.split(/\.?(?:[^\w.-]+|$)/).includes(name);
   const part = (rollout: Rollout) => {
     const member = rollout.nodes.find((one) => one.name === name);
     const phase = member?.phase ?? node?.rollouts.find((one) => one.rollout === rollout.name)?.phase;
     if (!phase) return null;
-    // Only a few nodes get advice of their own.
-    const own = rollout.advice.filter(names);
     return (
       <Fragment key={rollout.name}>
         <p>
           <Badge state={phase} /> in the rollout <a href={`#rollout/${rollout.name}`}>{rollout.name}</a>
         </p>
         {member?.message && <p class={`notice ${phase}`}>{member.message}</p>}
-        <Advices advice={phase === "Failed" && own.length === 0 ? rollout.advice : member && own} />
+        {member && <Advices advice={rollout.adviceByNode[name]} />}
       </Fragment>
     );
   };

@@ -14,7 +14,8 @@ export function outageOf(state?: State): string | undefined {
   );
 }
 
-function summary({ sources, rollouts, maintenances, otherDrains, blockers, evictions }: State): string {
+function summary(state: State): string {
+  const { sources, rollouts, maintenances, otherDrains, blockers, evictions } = state;
   const active = maintenances.filter((one) => one.phase !== "Complete" && one.phase !== "Planned");
   const unfinished = rollouts.filter((one) => one.state !== "Complete" && one.state !== "Idle");
   const parts = [
@@ -22,7 +23,7 @@ function summary({ sources, rollouts, maintenances, otherDrains, blockers, evict
     active.length > 0 && count(active.length, "active maintenance"),
     otherDrains.total > 0 &&
       `${count(otherDrains.total, "node")} cordoned or drained by other programs or users`,
-    blockers.total > 0 && count(blockers.total, "blocker"),
+    blockers.total > 0 && `${state.hasFullBlockerList ? "at least " : ""}${count(blockers.total, "blocker")}`,
     evictions.total > 0 && `${count(evictions.total, "eviction")} in progress`,
   ];
   const isKnown = sources.nodemaintenances.status === "Live" && sources.evictionrequests.status === "Live";

@@ -78,6 +78,8 @@ export type Rollout = {
   nextWindow: string | null;
   settings?: { name: string; text: string }[];
   advice: Advice[];
+  /** For each of `nodes`. */
+  adviceByNode: Record<string, Advice[]>;
 };
 
 export type State = {
@@ -95,6 +97,7 @@ export type State = {
   otherDrains: Oldest<OtherDrain>;
   blockers: Oldest<Blocker>;
   mayMissBlockers: boolean;
+  hasFullBlockerList: boolean;
   evictions: Oldest<Eviction>;
 };
 

@@ -41,6 +41,19 @@ export const shows = (where: Locator, text: string | RegExp) =>
   where.filter({ hasText: text }).first().waitFor();
 export const focused = (what: Locator) => what.and(page.locator(":focus"));
 
+export const search = page.getByRole("searchbox");
+export const row = (card: string, text: string) =>
+  region(card).getByRole("listitem").filter({ hasText: text });
+export const open = (path: string) => page.evaluate((hash) => location.assign(hash), `#${path}`);
+
+export async function isInSight(what: Locator) {
+  const [box, window] = [await what.boundingBox(), page.viewportSize()];
+  assert(
+    box && window && box.y >= -1 && box.y + Math.min(box.height, 100) <= window.height,
+    JSON.stringify(box),
+  );
+}
+
 export async function tabTo(target: Locator) {
   await target.waitFor();
   for (let presses = 0; (await focused(target).count()) === 0; presses++) {
@@ -64,8 +77,27 @@ async function nothingIsClipped() {
   assert.deepEqual(clipped, []);
 }
 
+/** No run of letters that fits into a line continues in the next one. */
+async function wordsStayWhole() {
+  const broken = await page.evaluate(() => {
+    const [texts, found] = [document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), [] as string[]];
+    for (let text = texts.nextNode(); text; text = texts.nextNode()) {
+      for (const { 0: word, index } of text.textContent?.matchAll(/(?<!\S)[a-z]{2,24}(?=[.,:]?(\s|$))/gi) ??
+        []) {
+        const range = new Range();
+        range.setStart(text, index);
+        range.setEnd(text, index + word.length);
+        if (range.getClientRects().length > 1) found.push(`${word} in ${text.textContent}`);
+      }
+    }
+    return found;
+  });
+  assert.deepEqual(broken, []);
+}
+
 export async function screenshot(name: string) {
   await nothingIsClipped();
+  await wordsStayWhole();
   const directory = process.env.DRYDOCK_SCREENSHOTS;
   if (!directory) return;
   for (const colorScheme of ["dark", "light"] as const) {

@@ -182,6 +182,17 @@ export async function startLargeCluster() {
   return flag;
 }
 
+/** Has tests/tests/cluster/plugin/ui.rs cause a fault that kubectl cannot, and waits until it has. */
+export async function cause(fault: "stop-kubelets" | "lose-store") {
+  await sh(`kubectl create configmap ${fault} && kubectl wait configmap/${fault} --for=delete --timeout=2m`);
+}
+
+/** Pods of `shop` that no controller owns. */
+export async function createPods(names: string[], nodeName: string) {
+  const items = names.map((name) => pod(name, nodeName));
+  await sh("kubectl create -n shop -f -", JSON.stringify({ apiVersion: "v1", kind: "List", items }));
+}
+
 /** A running pod of `shop` on this node, with the label `app`. */
 export async function runPod(name: string, nodeName: string) {
   await sh(

@@ -4,13 +4,20 @@ import assert from "node:assert/strict";
 import { browser, faults, page } from "./browser";
 import { populate, startRelay, startUi } from "./cluster";
 import { itFollowsADrain } from "./drain";
+import { itStaysRightThroughFaults } from "./faults";
 import { everyViewSaysTheSame } from "./views";
 
 await populate();
 const relay = await startRelay();
 const ui = await startUi("--as=operator", `--server=${relay.url}`);
 try {
-  await (process.argv[2] === "views" ? everyViewSaysTheSame(ui.url, relay) : itFollowsADrain(ui, relay));
+  const steps = {
+    drain: () => itFollowsADrain(ui, relay),
+    views: () => everyViewSaysTheSame(ui.url, relay),
+    faults: () => itStaysRightThroughFaults(ui.url, relay),
+  }[process.argv[2] ?? ""];
+  assert(steps, "the argument names no test");
+  await steps();
   assert.deepEqual(faults, []);
 } catch (error) {
   console.error(faults, await page.locator("body").innerText());

@@ -1,21 +1,23 @@
 // The page says what the plugin says, keeps its state, and works in a narrow window. The eviction bridge covers `shop`.
 
 import assert from "node:assert/strict";
-import type { Locator } from "playwright-core";
-import { alert, details, focused, header, link, outage, page, region, screenshot, shows } from "./browser";
+import {
+  alert,
+  details,
+  focused,
+  header,
+  isInSight,
+  link,
+  open,
+  outage,
+  page,
+  region,
+  row,
+  screenshot,
+  search,
+  shows,
+} from "./browser";
 import { createJobHook, type Relay, runPod, sh, start, startUi } from "./cluster";
-
-const search = page.getByRole("searchbox");
-const row = (card: string, text: string) => region(card).getByRole("listitem").filter({ hasText: text });
-const open = (path: string) => page.evaluate((hash) => location.assign(hash), `#${path}`);
-
-async function isInSight(what: Locator) {
-  const [box, window] = [await what.boundingBox(), page.viewportSize()];
-  assert(
-    box && window && box.y >= -1 && box.y + Math.min(box.height, 100) <= window.height,
-    JSON.stringify(box),
-  );
-}
 
 /** The list, the details and `explain` have the same words for the pod. */
 async function allSay(pod: string, words: string) {

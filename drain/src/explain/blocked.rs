@@ -74,11 +74,11 @@ pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Bloc
         PodEvictionState::LeftAlone => {
             order::stays(facts).map(|(reason, message)| found(reason, None, message))
         }
-        // Work out here whether the drain waits for the pod to finish its work. A maintenance's status lists only its oldest
-        // blockers, so it may omit this pod.
-        PodEvictionState::NotRequested => {
-            order::wait(facts).map(|wait| found(wait.reason().as_str(), None, &wait.describe()))
-        }
+        // Work out here whether the pod is protected, or the drain waits for it to finish its work. A maintenance's status lists
+        // only its oldest blockers, so it may omit this pod.
+        PodEvictionState::NotRequested => order::unreported_protection(facts)
+            .or_else(|| order::wait(facts).map(|wait| (wait.reason(), wait.describe())))
+            .map(|(reason, message)| found(reason.as_str(), None, &message)),
         PodEvictionState::Terminating => terminating(facts),
         PodEvictionState::Evicting => eviction_rejection(facts, status?),
         _ => None,

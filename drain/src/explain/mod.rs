@@ -28,6 +28,7 @@ mod victims;
 use std::collections::HashMap;
 
 use drydock_client::evictionhook::EvictionHook;
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
     EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER, PREEMPTION_REQUESTER,
@@ -97,6 +98,12 @@ impl Facts<'_> {
             .filter(|one| one.spec.stage == Stage::Drain)
     }
 
+    /// Whether only the pod's hooks and interceptors can tell if a drain protects it, since no status says so.
+    #[must_use]
+    pub fn may_be_protected(&self) -> bool {
+        self.request.is_none() && blocker(self).is_none() && order::unreported_protection(self).is_some()
+    }
+
     /// Whether a drain of the pod's node would wait for the pod, or lists it in `status.blockers`.
     #[must_use]
     pub fn concerns_drain(&self) -> bool {
@@ -136,6 +143,8 @@ pub struct RelatedObjects {
     pub events: Vec<Event>,
     /// The EvictionHooks of the pod's namespace, and possibly of other namespaces.
     pub hooks: Vec<EvictionHook>,
+    /// The EvictionInterceptors. Needed, with `hooks` and `namespaces`, if [`Facts::may_be_protected`].
+    pub rules: Vec<EvictionInterceptor>,
     /// The EvictionRequests of other pods. Needed for a pod that preempts others, or that must be the last to leave its node.
     pub requests: Vec<EvictionRequest>,
     /// Whether `requests` covers all namespaces.

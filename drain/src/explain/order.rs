@@ -1,13 +1,17 @@
 //! How the drain plans of a pod's node treat the pod: whether it is evicted, and after which other pods.
 
-use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
+use drydock_client::nodemaintenance::{MAX_BLOCKERS, NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
 use drydock_client::reason::Reason;
+use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
 
 use super::Facts;
 use super::steps::LONG_WAIT;
 use crate::checks::Check;
+use crate::empty_dirs::EmptyDirs;
 use crate::hooks::ExpressionBudget;
+use crate::interceptors::{self, DeclaredInterceptors, ProtectionLift, Rules};
 use crate::own_pods::PART_OF;
 use crate::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Protection};
 use crate::pods::{self, PodProfile};
@@ -89,6 +93,38 @@ pub(super) fn protections<'a>(facts: &'a Facts<'_>) -> Vec<(&'a NodeMaintenance,
         all.extend(rules.protections(&profile).map(|protection| (*one, protection)));
     }
     all
+}
+
+/// The reason and the message for a protected pod that its maintenance has no room to report.
+pub(super) fn unreported_protection(facts: &Facts<'_>) -> Option<(Reason, String)> {
+    let is_full = |one: &NodeMaintenance| {
+        one.status
+            .iter()
+            .any(|status| status.blockers.len() >= MAX_BLOCKERS)
+    };
+    let (maintenance, protection) = protections(facts).into_iter().find(|(one, _)| is_full(one))?;
+    let (pod, related) = (facts.pod?, facts.related);
+    let namespace = pod.metadata.namespace.as_ref();
+    let hooks = related
+        .hooks
+        .iter()
+        .filter(|hook| hook.metadata.namespace.as_ref() == namespace);
+    let DeclaredInterceptors { lift, .. } = interceptors::of_pod(
+        &json!(pod),
+        (
+            &Rules::new(&related.rules),
+            &Vec::from_iter(0..related.rules.len()),
+        ),
+        &Vec::from_iter(hooks),
+        related
+            .namespaces
+            .iter()
+            .find(|one| one.metadata.name.as_ref() == namespace),
+        &[],
+        &AllowedNames::default(),
+    );
+    let message = protection.describe(&maintenance.spec, &EmptyDirs::of(pod).undeclared, &lift);
+    (lift != ProtectionLift::Lifted).then_some((protection.reason(), message))
 }
 
 /// Another pod on the same node, as `NAMESPACE/NAME`, that a NodeMaintenance refuses to evict. No eviction starts there meanwhile.

@@ -27,10 +27,11 @@ use crate::error::Error;
 
 /// Whether the advice for the pod needs the hooks of its namespace. That is so if a hook is among the pod's interceptors. It is
 /// also so if the pod looks like a pod of a hook's Job, or if it runs to completion and has a do-not-evict annotation or label,
-/// which a hook can override.
+/// which a hook can override. A hook can also lift a pod's protection.
 fn depends_on_hooks(facts: &Facts<'_>) -> bool {
     let is_awaited = |pod: PodProfile<'_>| pod.busy.is_some() || pod.is_hook_job();
     facts.pod.map(PodProfile::of).is_some_and(is_awaited)
+        || facts.may_be_protected()
         || explain(facts).turns.iter().any(|turn| turn.is_hook)
 }
 
@@ -73,9 +74,12 @@ pub(super) async fn related_objects(
         }
         read.all_as("nodes", |node| Some(trim::node(node))).await
     };
+    let protected = shown.iter().filter(|facts| facts.may_be_protected());
+    let protected = protected.filter_map(|facts| facts.pod.map(pod_fields::namespace));
+    let labeled = &surgeable | &protected.collect();
     let of_surges = async {
         let (settings, quotas) = tokio::join!(
-            Box::pin(surge_settings(session, &read, &surgeable)),
+            Box::pin(surge_settings(session, &read, &labeled)),
             Box::pin(read.within("ResourceQuotas", &surgeable)),
         );
         let full_quotas = full_quotas(&quotas?, shown);
@@ -107,6 +111,7 @@ pub(super) async fn related_objects(
         has_all_requests,
         heartbeat_policies: heartbeat_policies(rules.iter().flatten()),
         lacks_heartbeat_policies: rules.is_none(),
+        rules: rules.unwrap_or_default(),
         ..of_surges
     })
 }
@@ -139,11 +144,13 @@ async fn surge_settings(
     }
 }
 
-/// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can change. `None` if they
-/// cannot be read.
+/// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can change, or if they
+/// may lift its protection. `None` if they cannot be read.
 async fn interceptor_rules(session: &Session, shown: &[Facts<'_>]) -> Option<Vec<EvictionInterceptor>> {
     let mut turns = shown.iter().flat_map(|facts| explain(facts).turns);
-    if !turns.any(|turn| turn.deadline.is_some() && !turn.is_hook) {
+    if !turns.any(|turn| turn.deadline.is_some() && !turn.is_hook)
+        && !shown.iter().any(Facts::may_be_protected)
+    {
         return Some(Vec::new());
     }
     session.list(None, &ListParams::default()).await.ok()

@@ -134,6 +134,27 @@ impl RolloutProgress {
         (!names.is_empty()).then(|| format!("{} still triggered after the action", abridged(names)))
     }
 
+    /// For each of `nodes`, its name, and this progress without what concerns other nodes.
+    pub(crate) fn of_each_node(&self) -> impl Iterator<Item = (String, Self)> {
+        let mut empty = self.clone();
+        empty.nodes.clear();
+        empty.still_triggered_nodes.clear();
+        // Until a restored rollout is confirmed, no other advice applies to any node.
+        empty
+            .blocked
+            .take_if(|one| one.reason != BlockedReason::Restored.as_str());
+        self.nodes.iter().map(move |node| {
+            let nodes = vec![node.clone()];
+            (
+                node.name.clone(),
+                Self {
+                    nodes,
+                    ..empty.clone()
+                },
+            )
+        })
+    }
+
     pub(crate) fn in_phase(&self, phase: Phase) -> impl Iterator<Item = &RolloutNode> {
         self.nodes.iter().filter(move |node| node.phase == phase)
     }

@@ -44,7 +44,7 @@ pub(crate) struct Cache {
 }
 
 /// Failures that no watch reports.
-#[derive(Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Health {
     pub(crate) unreachable: Option<String>,

@@ -200,8 +200,13 @@ fn failure(error: Error) -> Response<String> {
 /// Polls the pods left on nodes that other programs drain, since no watched object counts those pods.
 async fn count_pods(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
     loop {
-        let nodes = marked_nodes(cache.borrow().nodes.values(), session.cluster_time(clock));
-        let left = read::pods_left_by_other_drains(session, nodes).await;
+        let mut nodes = marked_nodes(cache.borrow().nodes.values(), session.cluster_time(clock));
+        nodes.truncate(read::FEW_NODES);
+        let found = read::pods_left_by_other_drains(session, nodes.clone()).await;
+        // Keep what is known about a node that could not be read, as the watches do.
+        let mut left = cache.borrow().left_by_others.clone();
+        left.retain(|node, _| nodes.contains(node));
+        left.extend(found);
         if cache.borrow().left_by_others != left {
             let mut cache = cache.borrow_mut();
             cache.left_by_others = left;
@@ -228,7 +233,9 @@ async fn find_other_blockers(session: &Session, cache: &RefCell<Cache>, clock: &
         let mut found = other_blockers(session, &names, nodes, clock.now()).await;
         if found.has_failed {
             // Keep what is known during an outage, as the watches do.
-            found.pods.clone_from(&cache.borrow().other_blockers.pods);
+            let known = &cache.borrow().other_blockers;
+            found.terminating.clone_from(&known.terminating);
+            found.pods.clone_from(&known.pods);
             found.pods.retain(|one| names.contains(&one.node));
         }
         if cache.borrow().other_blockers != found {
@@ -266,7 +273,11 @@ async fn notice_stopped_drains(session: &Session, cache: &RefCell<Cache>, clock:
 /// Polls the health of Drydock's API and controller. To a watch, a dead controller looks like a quiet cluster.
 async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
     loop {
-        let mut health = Health::default();
+        // What cannot be read stays as it was last seen.
+        let mut health = Health {
+            unreachable: None,
+            ..cache.borrow().health.clone()
+        };
         match session.discovery().await {
             Err(error) if !error.is_forbidden() => {
                 health.unreachable = Some(error.with_advice(session.same_cluster()));

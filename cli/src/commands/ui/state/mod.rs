@@ -8,16 +8,16 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_client::nodemaintenance::{MAX_BLOCKERS, NodeMaintenance, Stage};
 use drydock_drain::history::DrainRecord;
 use jiff::Timestamp;
 use serde::Serialize;
 
 use self::nodes::Zone;
 use self::other_drains::OtherDrain;
+use self::rollouts::ShownRollout;
 use super::cache::{Cache, Eviction, Health, WatchStatus};
 
-use crate::commands::rollout::advice::RolloutExplanation;
 use crate::data_loss::{DataLossWarning, data_loss_warnings};
 use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::restored;
@@ -34,12 +34,14 @@ pub(crate) struct State<'a> {
     health: &'a Health,
     lost: Vec<DataLossWarning>,
     zones: Vec<Zone<'a>>,
-    rollouts: Vec<RolloutExplanation>,
+    rollouts: Vec<ShownRollout>,
     maintenances: Vec<Maintenance>,
     other_drains: Oldest<OtherDrain<'a>>,
     blockers: Oldest<ShownBlocker<'a>>,
     /// Whether the blockers on some nodes that other programs drain are not known.
     may_miss_blockers: bool,
+    /// Whether a maintenance reports as many blockers as its status can hold, and so may have more.
+    has_full_blocker_list: bool,
     /// The evictions that are not among the blockers.
     evictions: Oldest<Cow<'a, Eviction>>,
 }
@@ -156,6 +158,9 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
         other_drains: Oldest::of(others, |one| one.since),
         blockers: Oldest::of(blockers, |one| one.blocker.since),
         may_miss_blockers: cache.other_blockers.is_partial,
+        has_full_blocker_list: snapshots
+            .iter()
+            .any(|one| !one.is_drained && one.blockers.len() + one.staying.len() >= MAX_BLOCKERS),
         evictions: Oldest::of(evictions, |one| one.since),
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_drain::explain::Advice;
 use drydock_drain::rollout::{OwnNodes, PostponedNodes, RolloutPool, is_complete};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -20,13 +21,22 @@ pub(super) struct Membership<'a> {
     phase: Phase,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ShownRollout {
+    #[serde(flatten)]
+    explanation: RolloutExplanation,
+    /// For each active or failed node. The rollout's own advice covers only the first few.
+    advice_by_node: BTreeMap<String, Vec<Advice>>,
+}
+
 /// Each rollout with its progress and advice. Sorted by state, the most urgent first, and then from newest to oldest.
 pub(super) fn explained<'a>(
     rollouts: impl Iterator<Item = &'a NodeRollout>,
     nodes: &[&Node],
     same_cluster: &SameCluster,
     now: Timestamp,
-) -> Vec<RolloutExplanation> {
+) -> Vec<ShownRollout> {
     let explain = |rollout: &NodeRollout| {
         let progress = RolloutProgress::of(rollout);
         let mut skippable = SkippableNodes::default();
@@ -36,10 +46,20 @@ pub(super) fn explained<'a>(
             // not know.
             skippable.next = None;
         }
-        RolloutExplanation::new(rollout, progress, &skippable, same_cluster, now)
+        let explanation =
+            |progress| RolloutExplanation::new(rollout, progress, &skippable, same_cluster, now);
+        let by_node = progress.of_each_node();
+        ShownRollout {
+            advice_by_node: by_node
+                .map(|(name, own)| (name, explanation(own).advice))
+                .collect(),
+            explanation: explanation(progress),
+        }
     };
-    let mut all: Vec<RolloutExplanation> = rollouts.map(explain).collect();
-    all.sort_by_key(|one| (one.progress.state, Reverse(one.progress.since)));
+    let mut all: Vec<ShownRollout> = rollouts.map(explain).collect();
+    all.sort_by_key(|ShownRollout { explanation: one, .. }| {
+        (one.progress.state, Reverse(one.progress.since))
+    });
     all
 }
 

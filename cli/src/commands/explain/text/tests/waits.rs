@@ -56,3 +56,22 @@ fn a_surge_shows_the_earlier_of_its_timeout_and_a_deadline() {
         }
     }
 }
+
+#[test]
+fn a_protected_pod_that_a_full_status_omits_has_its_cause_unless_an_interceptor_permits_its_eviction() {
+    let others = |count| {
+        let blocker =
+            |index| json!({"node": "b", "namespace": "shop", "pod": format!("p{index}"), "reason": "Budget"});
+        maintenance(&(0..count).map(blocker).collect())
+    };
+    let mut scene = Scene::new(Some(pod(&json!({"/metadata/ownerReferences": []}))), None);
+    scene.maintenances = vec![others(19)];
+    scene.says("eviction not requested", "UnmanagedPod");
+    scene.maintenances = vec![others(20)];
+    scene.says("UnmanagedPod", "eviction not requested");
+    let name = "backup.example.com";
+    let spec =
+        json!({"interceptorName": name, "podSelector": {"matchLabels": {"app": "db"}}, "onFailure": "Block"});
+    scene.related.rules = vec![typed(json!({"metadata": {"name": name}, "spec": spec}))];
+    scene.says("eviction not requested", "UnmanagedPod");
+}
