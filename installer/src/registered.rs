@@ -90,6 +90,12 @@ impl Webhooks {
         }
     }
 
+    pub(crate) fn ca_bundle(&self) -> &[u8] {
+        let first = self.clients().into_iter().next();
+        let bundle = first.and_then(|(_, client)| client.ca_bundle.as_ref());
+        bundle.map_or(&[], |bundle| &bundle.0)
+    }
+
     pub(crate) async fn patch(&self, host: &Host, patch: Patch<Value>) -> Result<(), Error> {
         match self {
             Self::Validating(one) => {

@@ -90,11 +90,10 @@ async fn reconcile_for_ever(
         .fold(IDLE_INTERVAL, Duration::min);
     loop {
         let now = SystemClock.now();
-        let mut outcomes = Vec::new();
+        let mut outcomes = join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await;
         if flags.bridge {
             outcomes.push(webhook_paths::reconcile(host).await);
         }
-        outcomes.extend(join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await);
         let warning = stand_in.load_certificate().await.err();
         let can_stand_in = stand_in.can_serve();
         let versions = join_all(

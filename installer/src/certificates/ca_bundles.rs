@@ -2,13 +2,12 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kube::api::Patch;
 use serde_json::json;
 
 use super::domain::Purpose;
 use crate::host::{self, Host};
 use crate::registered::Webhooks;
-use crate::{Error, registered};
+use crate::{Error, registered, webhook_paths};
 
 pub(super) enum Holder {
     ApiService(Box<APIService>),
@@ -31,14 +30,13 @@ impl Holder {
     }
 
     pub(super) fn ca_bundle(&self) -> &[u8] {
-        let bundle = match self {
-            Self::ApiService(service) => service.spec.as_ref().and_then(|spec| spec.ca_bundle.as_ref()),
-            Self::Webhook(configuration) => {
-                let first = configuration.clients().into_iter().next();
-                first.and_then(|(_, client)| client.ca_bundle.as_ref())
+        match self {
+            Self::ApiService(service) => {
+                let bundle = service.spec.as_ref().and_then(|spec| spec.ca_bundle.as_ref());
+                bundle.map_or(&[], |bundle| &bundle.0)
             }
-        };
-        bundle.map_or(&[], |bundle| &bundle.0)
+            Self::Webhook(configuration) => configuration.ca_bundle(),
+        }
     }
 
     pub(super) fn has_injector(&self) -> bool {
@@ -57,18 +55,7 @@ impl Holder {
                 let fields = json!({ "spec": { "caBundle": bundle, "insecureSkipTLSVerify": null } });
                 host::update(&host.all(), service.as_ref(), fields).await
             }
-            Self::Webhook(configuration) => {
-                let webhooks: Vec<_> = configuration
-                    .clients()
-                    .into_iter()
-                    .map(|(name, _)| json!({ "name": name, "clientConfig": { "caBundle": bundle } }))
-                    .collect();
-                let patch = json!({
-                    "metadata": { "resourceVersion": configuration.metadata().resource_version },
-                    "webhooks": webhooks,
-                });
-                configuration.patch(host, Patch::Strategic(patch)).await
-            }
+            Self::Webhook(configuration) => webhook_paths::write(host, configuration, Some(bundle)).await,
         }
     }
 }

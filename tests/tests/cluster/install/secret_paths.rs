@@ -71,3 +71,21 @@ async fn the_installer_writes_it_once_and_an_apply_keeps_it() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+async fn a_new_configuration_gets_its_path_and_its_ca_bundle_in_one_write() -> Result<()> {
+    with_cluster(async |cluster| {
+        let new = cluster.get(WEBHOOK).await?;
+        let has_bundle = |one: &Value| one["webhooks"][0]["clientConfig"]["caBundle"].is_string();
+        ensure!(path_in(&new).is_empty() && !has_bundle(&new), "{new}");
+        cluster.set_server_ready(true).await?;
+        let installer = cluster.run("--bridge")?;
+        let written = cluster
+            .until(WEBHOOK, |one| has_bundle(one) && !path_in(one).is_empty())
+            .await?;
+        let generation = |one: &Value| one["metadata"]["generation"].as_u64().unwrap_or_default();
+        assert_eq!(generation(&written), generation(&new) + 1);
+        installer.stop().await
+    })
+    .await
+}
