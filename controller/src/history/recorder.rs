@@ -233,9 +233,8 @@ impl<'a> Recorder<'a> {
         let (has_changed, mut empty) = self.history.end_recovered_outages(&state.availability);
         self.has_changed |= has_changed;
         let services = &self.observer.context.stores.services;
-        self.has_changed |= self
-            .history
-            .observe_services(services.unavailable().is_none(), now);
+        let (is_watched, is_forbidden) = (services.unavailable().is_none(), services.is_forbidden());
+        self.has_changed |= self.history.observe_services(is_watched, is_forbidden, now);
         // Until the Services are listed, each would count as deleted.
         if services.is_synced() {
             let trackers = (&state.endpoints, &state.availability, &state.hooks);

@@ -155,6 +155,12 @@ impl<K> Store<K> {
         failure.map(|failure| failure.cause)
     }
 
+    /// Whether the watch is failing with 403.
+    #[must_use]
+    pub fn is_forbidden(&self) -> bool {
+        self.health.is_forbidden()
+    }
+
     fn read<T>(&self, read: impl FnOnce(&Objects<K>) -> T) -> T {
         read(&self.objects.read().unwrap_or_else(PoisonError::into_inner))
     }

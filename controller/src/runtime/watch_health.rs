@@ -67,6 +67,8 @@ struct State {
     open_since: Option<Instant>,
     /// Whether a list or watch request is waiting for its response.
     is_opening: bool,
+    /// The HTTP status code of the latest error.
+    last_code: Option<u16>,
     was_delivered: bool,
     /// Whether any list or watch has got a 403.
     was_forbidden: bool,
@@ -260,7 +262,7 @@ impl WatchHealth {
         let now = Instant::now();
         let mut state = lock(&self.0);
         let since = state.failing(now).map_or(now, |(since, _)| *since);
-        state.failing = Some((since, cause));
+        (state.failing, state.last_code) = (Some((since, cause)), None);
         (state.open_since, state.is_opening, state.last_error) = (None, false, Some(now));
         if let Some(list) = &mut state.list {
             (list.received, list.has_failed) = (None, true);
@@ -280,6 +282,7 @@ impl WatchHealth {
         self.fail(cause, grace);
         let mut state = lock(&self.0);
         state.was_forbidden |= code == Some(403);
+        state.last_code = code;
         if is_unavailable(code) {
             state.server = ServerContact::Unavailable;
         } else {
@@ -322,6 +325,13 @@ impl WatchHealth {
             None => return None,
         };
         Some(WatchFailure { lasting, cause })
+    }
+
+    /// Whether the watch is failing, and its latest error is a 403.
+    #[must_use]
+    pub fn is_forbidden(&self) -> bool {
+        let state = lock(&self.0);
+        state.failing(Instant::now()).is_some() && state.last_code == Some(403)
     }
 
     /// The current failure; `None` while the watch works.

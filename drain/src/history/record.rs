@@ -41,7 +41,10 @@ pub struct History {
     /// Whether the controller cannot watch Services, and so misses their outages.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks_services: bool,
-    /// When the last period ended in which it could not.
+    /// Whether the cause is that kube-apiserver currently responds with 403.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub are_services_forbidden: bool,
+    /// When the last period ended in which the controller could not watch Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacked_services_until: Option<Timestamp>,
     /// The drains, in the order in which they were first seen.

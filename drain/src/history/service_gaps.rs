@@ -169,12 +169,13 @@ impl History {
         (has_changed, empty)
     }
 
-    /// Records whether the controller can watch Services. Returns whether that has changed.
-    pub fn observe_services(&mut self, is_watched: bool, now: Timestamp) -> bool {
+    /// Records whether the controller can watch Services, and if not, whether it gets a 403. Returns whether that has changed.
+    pub fn observe_services(&mut self, is_watched: bool, is_forbidden: bool, now: Timestamp) -> bool {
         let has_changed = std::mem::replace(&mut self.lacks_services, !is_watched) == is_watched;
         if has_changed && is_watched {
             self.lacked_services_until = Some(now);
         }
-        has_changed
+        let is_forbidden = is_forbidden && !is_watched;
+        std::mem::replace(&mut self.are_services_forbidden, is_forbidden) != is_forbidden || has_changed
     }
 }

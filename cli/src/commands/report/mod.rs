@@ -30,7 +30,6 @@ use crate::components::DEFAULT_NAMESPACE;
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::error::Error;
 use crate::output::print_as_or;
-use crate::rollout_counts;
 use crate::terminal::{Terminal, note, printable};
 use crate::wait::interrupt::within;
 use crate::wait::{Poller, REPEAT};
@@ -79,7 +78,7 @@ pub(super) async fn run(
     let report = &report;
     print_as_or(flags.output, &Output { report, counts }, || {
         let is_wide = flags.output == Some(Format::Wide);
-        let progress = counts.map(|counts| format!("Rollout: {}.\n", rollout_counts::counts(&counts)));
+        let progress = counts.map(|counts| text::rollout(report, &counts));
         progress.unwrap_or_default()
             + &text::render(report, is_wide, Terminal::size().0, Terminal::detect().colour)
     })

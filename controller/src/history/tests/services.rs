@@ -304,7 +304,12 @@ async fn the_history_goes_on_without_services_and_says_so() {
     world.deliver(Event::Apply, "db-1", &member("db-1", "replica", &pending()));
     world.pass(4, Some(&mut recorder)).await;
     assert_eq!((observer.why_cannot_record(), world.gaps().len()), (None, 1));
-    assert!(world.history().lacks_services);
+    assert!(world.history().lacks_services && world.history().are_services_forbidden);
+    services
+        .state()
+        .failed_with(None, "connection refused".to_owned());
+    world.pass(3, Some(&mut recorder)).await;
+    assert!(world.history().lacks_services && !world.history().are_services_forbidden);
     services.state().delivered();
     world.pass(3, Some(&mut recorder)).await;
     let history = world.history();

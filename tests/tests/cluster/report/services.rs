@@ -123,7 +123,7 @@ async fn the_report_is_incomplete_while_the_controller_may_not_watch_services() 
         .await
     };
     has(json!([false, true, []])).await?;
-    says(&plugin, "report", &["could not watch Services"]).await?;
+    says(&plugin, "report", &["could not watch Services", "no permission"]).await?;
     let doctor = plugin
         .command("doctor --no-rehearsal -o json")
         .output()

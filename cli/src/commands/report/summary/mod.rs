@@ -118,6 +118,8 @@ pub(crate) struct Report {
     /// Whether the controller could not watch Services for some of the period.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     services_not_observed: bool,
+    #[serde(skip)]
+    are_services_forbidden: bool,
     not_observed: Vec<RecordingGap>,
     /// When recording began, if that was later than `since`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -306,6 +308,7 @@ impl Report {
                 .collect(),
             services_not_observed: history.lacks_services
                 || history.lacked_services_until >= Some(scope.since),
+            are_services_forbidden: history.are_services_forbidden,
             not_observed: gaps.filter(|gap| gap.until >= scope.since).collect(),
             history_begins: Some(history.since).filter(|since| *since > scope.since),
             was_corrupted: history.replaces_corrupted && history.since > scope.since,

@@ -466,14 +466,16 @@ fn it_says_that_it_cannot_see_the_leader_of_an_operators_workload() {
 
 #[test]
 fn a_report_is_incomplete_for_a_period_in_which_services_were_not_watched() {
-    for (lacks_services, until, is_complete) in [
-        (true, None, false),
-        (false, Some(5), false),
-        (false, Some(-5), true),
+    for (lacks_services, is_forbidden, until, is_complete) in [
+        (true, true, None, false),
+        (true, false, None, false),
+        (false, false, Some(5), false),
+        (false, false, Some(-5), true),
     ] {
         let mut history = History::beginning(at(-100));
         history.observed_until = at(10);
         (history.lacks_services, history.lacked_services_until) = (lacks_services, until.map(at));
+        history.are_services_forbidden = is_forbidden;
         let reading = HistoryReading {
             history,
             is_lease_expired: false,
@@ -491,6 +493,27 @@ fn a_report_is_incomplete_for_a_period_in_which_services_were_not_watched() {
         let text = text::render(&report, true, 999, Colour::Off);
         assert_eq!(report.is_complete, is_complete);
         assert_eq!(text.contains("could not watch Services"), !is_complete, "{text}");
+        assert_eq!(text.contains("permission"), is_forbidden, "{text}");
+    }
+}
+
+#[test]
+fn a_rollout_with_more_done_nodes_than_recorded_drains_says_why() {
+    let scope = ReportScope {
+        since: at(0),
+        subject: None,
+        namespace: None,
+    };
+    let report = Report::new(&upgrade(), &scope);
+    let drained = report
+        .drains
+        .iter()
+        .map(|drain| &drain.node)
+        .collect::<std::collections::BTreeSet<_>>()
+        .len();
+    for (done, lines) in [(drained, 1), (drained + 1, 2)] {
+        let counts = serde_json::from_value(json!({"total": done, "done": done})).unwrap();
+        assert_eq!(text::rollout(&report, &counts).lines().count(), lines);
     }
 }
 

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::noderollout::Counts;
 use drydock_drain::history::{Outcome, RecordingGap, WorkloadEffect};
 use drydock_drain::times;
 use jiff::Timestamp;
@@ -13,6 +14,7 @@ use serde::Serialize;
 
 use super::{DisruptionRow, NodeRow, Report, seconds};
 use crate::output::{abridged, counted};
+use crate::rollout_counts;
 use crate::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap};
 
@@ -345,8 +347,9 @@ impl Report {
                 format!("A Service of these workloads lost its last endpoint, which may yet prove harmless, as in a hook's hand-over: {}.", abridged(&handing_over))
             }),
             self.services_not_observed.then(|| {
-                "The controller could not watch Services, so their outages may be missing. To see whether it still lacks the permission, run kubectl drydock doctor.".to_owned()
+                "The controller could not watch Services for some of this period, so their outages may be missing.".to_owned()
             }),
+            self.are_services_forbidden.then(|| "The controller has no permission to watch Services: run kubectl drydock doctor.".to_owned()),
             self.operator_managed.as_ref().map(|names| {
                 let names = such_as(",", names);
                 format!("The report cannot see a change of leader in an operator's workload{names}. Writes may have failed while pods were ready.")
@@ -510,6 +513,17 @@ pub(crate) fn render(report: &Report, is_wide: bool, columns: usize, colour: Col
         .filter(|block| !block.is_empty())
         .map(|block| block.join("\n") + "\n");
     blocks.collect::<Vec<_>>().join("\n")
+}
+
+/// The lines about a rollout's progress that precede the report on it. They say why the report counts fewer nodes, if it does.
+pub(crate) fn rollout(report: &Report, counts: &Counts) -> String {
+    let drained: BTreeSet<_> = report.drains.iter().map(|drain| &drain.node).collect();
+    let why = if usize::try_from(counts.done).is_ok_and(|done| done > drained.len()) {
+        "A node counts below only if the history has an application's pod that had to leave it in this period.\n"
+    } else {
+        ""
+    };
+    format!("Rollout: {}.\n{why}", rollout_counts::counts(counts))
 }
 
 /// The lines to print at the end of a drain, if a workload was disrupted. Otherwise nothing is worth adding: the history lags by
