@@ -34,7 +34,7 @@ spec:
       variables.resource != 'pods' || [variables.old.spec, variables.new.spec].all(side, side.all(field,
         field in ['tolerations', 'schedulingGates'] || variables.old.spec[?field] == variables.new.spec[?field]))
     reason: Forbidden
-    message: Drydock may change only the tolerations and scheduling gates in a pod's spec
+    message: Drydock may change only a pod's tolerations and scheduling gates, so a mutating webhook has probably changed the spec; limit that webhook to CREATE
   - expression: variables.resource != 'secrets' || variables.new.type != 'kubernetes.io/service-account-token'
     reason: Forbidden
     message: Drydock may not ask for the token of a service account

@@ -15,7 +15,7 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
-use super::replacement::{awaited_pod, retry_now};
+use super::replacement::{awaited_pod, for_changed_spec, retry_now};
 use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command, with_undo};
 use super::{
     Explanation, Facts, PodEvictionState, blocker, budget, hooks, last_reason_to_leave_last, limit, order,
@@ -176,6 +176,9 @@ impl PodAdviser<'_> {
             Reason::InterceptorSilent => self.intercepted(self.list_interceptors(text::REPAIR_INTERCEPTOR)),
             Reason::InterceptorAnnotation => vec![self.list_interceptors(text::CORRECT_ANNOTATION)],
             Reason::InterceptorRule => vec![with_command(text::REPAIR_RULE, GET_RULES)],
+            Reason::ReplacementUnschedulable if let Some(advice) = for_changed_spec(self.explanation) => {
+                self.intercepted(advice)
+            }
             Reason::ReplacementUnschedulable => {
                 let mut advice = self.replacement(text::ADD_CAPACITY);
                 advice.splice(1..1, retry_now(self.facts));
@@ -507,6 +510,9 @@ impl PodAdviser<'_> {
         }
         if let Some(why) = budget::why_no_surge_opens(self.facts) {
             return vec![text_only(format!("No surge can open this PDB: {why}."))];
+        }
+        if let Some(advice) = for_changed_spec(self.explanation) {
+            return vec![advice];
         }
         let look = self.describe_pod(
             "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the obstacle that the \

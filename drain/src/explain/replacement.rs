@@ -65,6 +65,16 @@ pub(super) fn with_warning(facts: &Facts<'_>, mut blocked: Blocked) -> Blocked {
     blocked
 }
 
+/// The advice if no replacement is created because a mutating webhook seems to change the pod whenever Drydock patches it.
+pub(super) fn for_changed_spec(explanation: &Explanation) -> Option<Advice> {
+    phrases::blames_mutating_webhook(&explanation.blocked.as_ref()?.message).then(|| {
+        with_command(
+            "Find the webhook that changes pods on UPDATE, and limit it to CREATE. Drydock then retries the surge:",
+            "kubectl get mutatingwebhookconfigurations -o 'custom-columns=NAME:.metadata.name,RULES:.webhooks[*].rules'",
+        )
+    })
+}
+
 /// When the Event last occurred. The core API and `events.k8s.io` fill different fields.
 fn last_seen(event: &Event) -> Option<Timestamp> {
     let repeated = event.series.iter().flat_map(|series| &series.last_observed_time);

@@ -165,6 +165,29 @@ pub(crate) fn without_foreign_preemptor(message: &str, namespace: &str) -> Strin
     }
 }
 
+/// What a surge waits for while its ReplicaSet cannot create a pod. The cause follows.
+pub const UNCREATED_REPLACEMENT: &str = "a replacement to be created: ";
+
+const FAILED_PATCH: &str = "cannot patch ";
+
+/// Why a write of a surge has failed, as a clause.
+#[must_use]
+pub fn failed_patch(object: &str, cause: &str) -> String {
+    format!("{FAILED_PATCH}{object}: {cause}")
+}
+
+/// Whether a surge's message has a [`failed_patch`].
+#[must_use]
+pub fn has_failed_patch(message: &str) -> bool {
+    message.contains(FAILED_PATCH)
+}
+
+/// Whether a message quotes the denial of a changed pod spec. The words are in the chart's policy `drydock-accounts`.
+#[must_use]
+pub fn blames_mutating_webhook(message: &str) -> bool {
+    message.contains("a mutating webhook has probably changed the spec")
+}
+
 const TOO_SLOW: &str = "Admission is too slow: ";
 
 /// The cause of a denial, if a dry run has timed out, or has taken so long that the real write would.

@@ -8,6 +8,7 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines::delays_eviction;
+use drydock_drain::phrases;
 use drydock_drain::pods::is_application_interceptor;
 
 use super::review::{Answer, retry_later};
@@ -126,7 +127,17 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<InterceptorVerdict
     if pending.is_empty() {
         return Some(InterceptorVerdict::Pass(PassReason::Done));
     }
+    let surge = status
+        .interceptors
+        .iter()
+        .find(|one| pending.first() == Some(&one.name) && !is_application_interceptor(&one.name));
+    let message = surge.map_or("", |one| &one.message);
     let stall_reason = match blocked_reason(request) {
+        _ if phrases::blames_mutating_webhook(message) => {
+            Some("not created, probably because a mutating webhook changes the pod on updates")
+        }
+        _ if phrases::has_failed_patch(message) => Some("not created, because Drydock's write has failed"),
+        _ if message.contains(phrases::UNCREATED_REPLACEMENT) => Some("its creation has failed"),
         Some(reason) if reason == Reason::ReplacementUnschedulable.as_str() => Some("not scheduled yet"),
         Some(reason) if reason == Reason::HookFailed.as_str() => Some("it has failed"),
         Some(reason) if reason == Reason::HookSlot.as_str() => Some("another pod is evicted first"),
@@ -366,6 +377,35 @@ mod tests {
             panic!("it waits")
         };
         assert!(unknown.pending.is_empty());
+    }
+
+    #[test]
+    fn a_surge_without_a_replacement_is_not_said_to_wait_for_the_scheduler() {
+        let policy = include_str!("../../../../deploy/rbac/accounts.yaml");
+        let denial = policy.lines().find(|line| line.contains("message: ")).unwrap();
+        for (message, expected) in [
+            (phrases::failed_patch("web-1", denial), "a mutating webhook"),
+            (
+                phrases::failed_patch("web-1", "no permission"),
+                "write has failed",
+            ),
+            (
+                format!("{}exceeded quota", phrases::UNCREATED_REPLACEMENT),
+                "creation has failed",
+            ),
+        ] {
+            for reason in ["ReplacementUnschedulable", "Budget"] {
+                let blocked = json!({"type": "Blocked", "status": "True", "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+                let status = json!({
+                    "targetInterceptors": names(&[DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION]), "conditions": [blocked],
+                    "interceptors": [{"name": DEPLOYMENT_INTERCEPTOR, "message": message}],
+                });
+                let Some(InterceptorVerdict::Wait(wait)) = by_request(&request(&status)) else {
+                    panic!("it waits")
+                };
+                assert!(wait.clause().contains(expected), "{}", wait.clause());
+            }
+        }
     }
 
     #[test]

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::bridge::drains::{deletion_by, one_replica};
 use crate::bridge::{SURGER, bridged_scope, evict, evict_until_requested, would_wait};
 use crate::fixture::{
-    Actor, Build as _, Cluster, GUARD, SURGE, Scope, TIMEOUT, deployment, is_active, is_terminating, name,
-    node, path_of, request_of,
+    Actor, Answer, Build as _, Cluster, GUARD, SURGE, Scope, TIMEOUT, Webhook, deployment, is_active,
+    is_terminating, name, node, path_of, request_of,
 };
 
 const DETACHED: &str = "evictionrequest.coordination.k8s.io/surged";
@@ -185,5 +185,42 @@ async fn a_forged_review_does_not_shorten_the_grace_period() -> Result<()> {
     };
     let (deleted, _) = Box::pin(deletion_by(&scope, &web, forge)).await?;
     assert_eq!(deleted["metadata"]["deletionGracePeriodSeconds"], 30);
+    scope.remove().await
+}
+
+#[tokio::test]
+async fn a_webhook_that_rewrites_an_older_pod_is_named_as_the_cause_of_the_wait() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = bridged_scope(&cluster, "bridge-rewritten").await?;
+    scope.add_node(node(&scope.name)).await?;
+    scope
+        .create(deployment("web", 1).annotation(SURGE, "always"))
+        .await?;
+    let web = scope.ready_pods(1).await?.remove(0);
+    would_wait(&scope, name(&web), SURGER).await?;
+    let webhook = Webhook::start_with(&cluster, "bridge-rewritten", Answer::Allow, 10).await?;
+    let configuration = webhook.mutate_pod_updates(&cluster).await?;
+    webhook.answer(Answer::RewriteImage);
+    eventually("the webhook", TIMEOUT, async || {
+        let updated = scope
+            .patch(
+                &format!("{}?dryRun=All", path_of(&web)),
+                json!({}).label("a", "b"),
+            )
+            .await?;
+        Ok((updated["spec"] != web["spec"]).then_some(()))
+    })
+    .await?;
+    eventually("the cause", TIMEOUT, async || {
+        let answer = evict(&scope, name(&web)).await?.expect(429)?.to_string();
+        ensure!(answer.contains("a mutating webhook"), "{answer}");
+        Ok(Some(()))
+    })
+    .await?;
+    scope
+        .shows(&request_of(&web), "limit that webhook to CREATE")
+        .await?;
+    cluster.delete(&configuration).await?;
+    scope.shows(&request_of(&web), "Replaced").await?;
     scope.remove().await
 }

@@ -606,7 +606,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         match (pod, self.view.source.failure) {
             (None, Some(why)) => WaitDescription(
                 Some(Reason::ReplacementUnschedulable),
-                format!("a replacement to be created: {why}"),
+                format!("{}{why}", phrases::UNCREATED_REPLACEMENT),
             ),
             (None, None) if !self.is_steady => update_of(self.view.deployment.kind),
             (None, None)

@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drydock_drain::phrases;
 use jiff::SignedDuration;
 use tokio::time::timeout;
 
@@ -85,7 +86,7 @@ impl Reconciler {
         if write.is_optional() {
             return PlanWriteResult::Done;
         }
-        let cause = format!("cannot patch {name}: {}", cause.trim_end_matches('.'));
+        let cause = phrases::failed_patch(name, cause.trim_end_matches('.'));
         self.after_rejection(workload, state, &write, rejection, &cause)
     }
 

@@ -85,3 +85,11 @@ fn a_replica_set_that_has_created_no_pod_can_be_made_to_try_again() {
         );
     }
 }
+
+#[test]
+fn a_webhook_that_changes_the_pod_is_not_taken_for_a_lack_of_room() {
+    let message =
+        "Waiting for a replacement: cannot patch db-0: a mutating webhook has probably changed the spec.";
+    Scene::blocked_by("ReplacementUnschedulable", message)
+        .says("get mutatingwebhookconfigurations", "Make room");
+}
