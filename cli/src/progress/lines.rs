@@ -115,7 +115,7 @@ fn nodes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
 }
 
 /// What a node with no pods left still waits for, such as load balancers.
-fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
+pub(crate) fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
     (node.left == 0 && phrases::is_node_wait(&node.message)).then_some(&node.message)
 }
 
@@ -158,27 +158,34 @@ fn interceptors(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<St
             lines.push(printable(&format!("{}: no longer waiting{what}", known.held.pod)));
         }
     }
-    for ActiveInterceptor {
-        held: blocker,
-        expected_finish,
-    } in &after.intercepted
-    {
+    for one in &after.intercepted {
         let mut known = before.iter().flat_map(|before| &before.intercepted);
-        if !known.any(|known| known.held == *blocker) {
-            let timeout = expected_finish.filter(|_| hook_name(&blocker.reason).is_some());
-            let until = timeout.map_or_default(|at| format!(", timeout at {at}"));
-            let (name, message) = (
-                plain_names::interceptor(&blocker.reason),
-                without_printed_prefix(before, blocker),
-            );
-            let wait = match plain_names::built_in(&blocker.reason) {
-                _ if message.is_empty() => format!("waiting for {name}{until}"),
-                // Print only the message: a built-in interceptor's message already says what the pod waits for.
-                Some(_) => message.to_owned(),
-                None => format!("{name}{until}: {message}"),
-            };
-            lines.push(printable(&format!("{}: {wait}", blocker.pod)));
+        if !known.any(|known| known.held == one.held) {
+            lines.push(printable(&wait_line(
+                one,
+                without_printed_prefix(before, &one.held),
+            )));
         }
     }
     lines
+}
+
+/// The pod, and what it waits for. `message` is the interceptor's message, or the part of it that is news.
+pub(crate) fn wait_line(
+    ActiveInterceptor {
+        held,
+        expected_finish,
+    }: &ActiveInterceptor,
+    message: &str,
+) -> String {
+    let timeout = expected_finish.filter(|_| hook_name(&held.reason).is_some());
+    let until = timeout.map_or_default(|at| format!(", timeout at {at}"));
+    let name = plain_names::interceptor(&held.reason);
+    let wait = match plain_names::built_in(&held.reason) {
+        _ if message.is_empty() => format!("waiting for {name}{until}"),
+        // Print only the message: a built-in interceptor's message already says what the pod waits for.
+        Some(_) => message.to_owned(),
+        None => format!("{name}{until}: {message}"),
+    };
+    format!("{}: {wait}", held.pod)
 }

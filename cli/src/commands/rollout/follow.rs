@@ -9,7 +9,7 @@ use drydock_machinery::clock::Clock;
 
 use super::exec::ExecRunner;
 use super::progress::{RolloutProgress, RolloutState};
-use super::read::{observe, record};
+use super::read::{describe_drains, observe, record};
 use super::text;
 use crate::api::Session;
 use crate::args::Format;
@@ -132,7 +132,7 @@ impl RolloutFollower<'_> {
     /// Polls the rollout once and shows its progress. Returns whether the goal is reached.
     async fn step(&mut self, runner: Option<&mut ExecRunner<'_>>) -> Result<bool, Error> {
         let known = self.before.as_ref().map(|(rollout, _)| &rollout.metadata.uid);
-        let (rollout, progress) = match observe(self.session, self.name, self.clock).await {
+        let (rollout, mut progress) = match observe(self.session, self.name, self.clock).await {
             Ok(found) if known.is_none_or(|uid| *uid == found.0.metadata.uid) => found,
             Err(error) if !error.is_not_found() => return Err(error),
             _ if self.goal == RolloutGoal::Gone => {
@@ -146,6 +146,9 @@ impl RolloutFollower<'_> {
             Err(error) if known.is_none() => return Err(error),
             _ => return Err(Error::Ended(format!("{} was deleted", self.name))),
         };
+        if !matches!(self.view, ProgressDisplay::Quiet) {
+            Box::pin(describe_drains(self.session, &mut progress)).await;
+        }
         self.show(&progress)?;
         let (rollout, progress) = &*self.before.insert((rollout, progress));
         let then = if runner.is_some() {

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::noderollout::NodeRollout;
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{NodeRollout, Phase};
 use drydock_drain::budgets::{PdbVerdict, verdict};
 use drydock_drain::pods::PodProfile;
 use drydock_drain::rollout::{LastPods, OwnNodes, PostponedNodes, is_stateful, waits_for_busy_pods};
@@ -20,11 +21,18 @@ use super::record::RolloutRecord;
 use crate::api::Session;
 use crate::cluster::{installation, read};
 use crate::commands::check;
+use crate::commands::follow::intercepted::intercepted;
 use crate::components::SERVER;
 use crate::components::component;
 use crate::concurrent::each;
 use crate::error::Error;
+use crate::output::counted;
+use crate::progress::DrainSnapshot;
+use crate::progress::lines::{wait_line, wait_without_pods};
 use crate::terminal::{note, printable};
+
+/// For how many nodes [`describe_drains`] reads what they wait for, at each poll.
+const MOST_DESCRIBED: usize = 3;
 
 /// The name in `nr/NAME`, or after a longer form of that prefix. `None` if the word has no such prefix.
 pub(super) fn prefixed(word: &str) -> Option<&str> {
@@ -54,6 +62,32 @@ pub(super) async fn observe(
     let progress =
         RolloutProgress::of(&rollout).with_controller(&rollout, &controller, session.cluster_time(clock));
     Ok((rollout, progress))
+}
+
+/// Says in the message of the first few draining nodes what they wait for, as `drain` would. The rollout's status names only
+/// blockers. Failed reads are ignored, since the messages are only displayed.
+pub(super) async fn describe_drains(session: &Session, progress: &mut RolloutProgress) {
+    let silent = progress
+        .nodes
+        .iter_mut()
+        .filter(|node| node.phase == Phase::Draining && node.reason.is_empty());
+    for node in silent.take(MOST_DESCRIBED) {
+        let Ok(maintenance) = session.get::<NodeMaintenance>(None, &node.maintenance).await else {
+            continue;
+        };
+        let waits = Box::pin(intercepted(session, &maintenance)).await;
+        let wait = waits.first().map(|one| wait_line(one, &one.held.message));
+        node.message = match DrainSnapshot::from_status(&maintenance).nodes.first() {
+            Some(own) if own.left > 0 => {
+                format!(
+                    "{} left{}",
+                    counted(own.left, "pod"),
+                    wait.map_or_default(|wait| format!("; {wait}"))
+                )
+            }
+            own => own.and_then(wait_without_pods).unwrap_or_default().to_owned(),
+        };
+    }
 }
 
 /// What has become of the rollout's nodes. If nodes cannot be read, says so, and leaves out what only they show.

@@ -666,3 +666,34 @@ fn a_node_that_waits_for_a_command_is_finished_by_the_annotation_and_not_by_comp
         );
     }
 }
+
+#[tokio::test]
+async fn the_wait_says_once_what_a_draining_node_waits_for() {
+    for (left, message, expected) in [
+        (2, "", "2 pods left; shop/web: Waiting for the replacement."),
+        (0, "Waiting for load balancers.", "Waiting for load balancers."),
+    ] {
+        let session = crate::mock::session(move |path| {
+            let name = "deployment.apps.k8s.io";
+            let node =
+                json!({"nodeRef": {"name": "a"}, "activeEvictionRequests": left, "drainMessage": message});
+            let pod = json!({"metadata": {"namespace": "shop", "name": "web", "uid": "u"}, "spec": {"nodeName": "a"}});
+            let report = json!({"name": name, "message": "Waiting for the replacement."});
+            let found = match path.rsplit('/').next().unwrap() {
+                "kernel-a" => json!({"spec": {"stage": "Drain"}, "status": {"nodeStatuses": [node]}}),
+                "pods" => json!({"items": [pod]}),
+                _ => json!({"status": {"activeInterceptors": [name], "interceptors": [report]}}),
+            };
+            (200, found)
+        });
+        let draining = rollout(&json!({"status": {"nodes": [entry("a", "Draining", "", "")]}}));
+        let before = RolloutProgress::of(&draining);
+        let mut after = before.clone();
+        Box::pin(super::read::describe_drains(&session, &mut after)).await;
+        assert_eq!(
+            text::changes(Some(&before), &after, now()),
+            [format!("node/a Draining: {expected}")]
+        );
+        assert!(text::changes(Some(&after), &after, now()).is_empty());
+    }
+}

@@ -114,9 +114,12 @@ pub(crate) fn changes(
         .collect();
     let is_new = |node: &&RolloutNode| {
         let key = |one: &RolloutNode| (one.phase.clone(), one.reason.clone(), one.start_time.clone());
+        // A drain without a blocker has no reason, so only its message shows its progress.
+        let is_described =
+            node.phase == Phase::Draining && node.reason.is_empty() && !node.message.is_empty();
         known
             .get(node.name.as_str())
-            .is_none_or(|old| key(old) != key(node))
+            .is_none_or(|old| key(old) != key(node) || (is_described && old.message != node.message))
     };
     let mut lines: Vec<String> = after
         .nodes

@@ -33,6 +33,7 @@ const MOST_CAUSES: usize = 8;
 /// If more workloads than this may block a drain with their PDBs, all for one cause, the summary names only their namespaces.
 /// With `-o wide`, it still names each workload.
 const MAX_MAY_BLOCK_NAMES: usize = 3;
+const OWN_OUTAGES: &str = "Drydock's own pods that restart (counted above)";
 /// Each outcome with its label in the table and the title of its section.
 const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
     (
@@ -218,23 +219,40 @@ impl Forecast {
         section
     }
 
-    /// The section of the expected outages of Drydock's own workloads. If such a workload blocks a drain, that finding is listed
-    /// with the other blocking workloads.
-    fn own_outages(&self, detail: Detail) -> Section {
-        let members = members(self.upgrade.workloads.iter(), |workload, one| {
+    /// The expected outages of Drydock's own workloads. If such a workload blocks a drain, that finding is listed with the other
+    /// blocking workloads.
+    fn own_findings(&self) -> Vec<WorkloadFinding<'_>> {
+        members(self.upgrade.workloads.iter(), |workload, one| {
             let worst = if workload.outages.drydock.is_outage() {
                 (DrainerKind::Drydock, workload.outages.drydock)
             } else {
                 (DrainerKind::KubectlDrain, workload.outages.kubectl_drain)
             };
             (one.with, one.outcome) == worst && !one.is_accepted && is_own_outage(one)
-        });
-        let title = "Drydock's own pods that restart (counted above)".to_owned();
+        })
+    }
+
+    /// One line in place of the section [`Self::own_outages`]. It names the workloads, since anybody can label a pod as Drydock's.
+    fn own_outages_in_brief(&self) -> Option<String> {
+        let findings = self.own_findings().into_iter();
+        let names: BTreeSet<String> = findings
+            .map(|(one, _)| {
+                format!(
+                    "{}/{}",
+                    one.namespace,
+                    one.name.rsplit('/').next().unwrap_or_default()
+                )
+            })
+            .collect();
+        (!names.is_empty()).then(|| format!("{OWN_OUTAGES}: {}.", by_namespace(&Vec::from_iter(names))))
+    }
+
+    fn own_outages(&self, detail: Detail) -> Section {
         Section {
             advice: vec![
                 "Applications keep running meanwhile. To keep Drydock's API up, see docs/install/high-availability.md.".to_owned(),
             ],
-            ..section(title, UpgradeOutcome::Unharmed, members, detail)
+            ..section(OWN_OUTAGES.to_owned(), UpgradeOutcome::Unharmed, self.own_findings(), detail)
         }
     }
 
@@ -269,7 +287,7 @@ impl Forecast {
             warnings,
             detail,
         ));
-        sections.push(self.own_outages(detail));
+        sections.extend((detail != Detail::Rollout).then(|| self.own_outages(detail)));
         if is_protected && detail != Detail::Rollout {
             sections
                 .extend(OUTCOMES.map(|(outcome, _, title)| self.prevented_section(title, outcome, detail)));
@@ -420,6 +438,7 @@ impl Forecast {
             .iter()
             .map(|(message, nodes)| format!("{message} ({})", abridged(nodes)))
             .collect();
+        lines.extend(self.own_outages_in_brief().filter(|_| detail == Detail::Rollout));
         lines.extend(self.accepted());
         lines.extend(opt_in::sources(&self.upgrade.workloads, detail));
         // The proposed opt-ins repeat this one. It is no news to whoever has opted in.

@@ -23,5 +23,12 @@ async fn an_outage_of_drydock_is_listed_apart_but_a_block_is_not() {
             "{text}"
         );
         assert_eq!(text.contains("own pods"), !has_pdb, "{text}");
+        let text = forecast.summary(Detail::Rollout).render(120, Colour::Off);
+        let is_one_line = text.contains("own pods that restart (counted above): system/server.\n");
+        assert_eq!(
+            (is_one_line, text.contains("block the upgrade")),
+            (!has_pdb, has_pdb),
+            "{text}"
+        );
     }
 }
