@@ -99,7 +99,7 @@ async function aCopiedCommandStaysWithThePagesCluster() {
     kubectl config set-context other --cluster=other
     kubectl config use-context other
     ${copied}`);
-  await link("worker-a09: Skipped").waitFor();
+  await link("worker-a09: Drained · skipped").waitFor();
   await close();
   await sh("kubectl delete nr/bios");
 }
@@ -113,7 +113,7 @@ async function aRolloutWaitsForItsWindowAndThenRuns() {
   await link("worker-c11: Pending").click();
   await details.getByRole("link", { name: "eu-west-1c" }).click();
   await shows(details, /Blocked\(Window\).*Next window: .*, in \dd.*Wait: the rollout continues/);
-  await sh((await commands()).join());
+  await sh(await details.locator(".command code", { hasText: "null" }).first().innerText());
   await shows(details, /Complete.*1 of 1 node done/);
   await close();
 }
@@ -152,22 +152,28 @@ async function blockersBeyondTheReportedOnesAreNotLost() {
 }
 
 async function anAutoscalerDrainsANodeAndDeletesIt() {
+  const drain = row("Other drains", "worker-c05");
   await runPod("cart-0", "worker-c05");
-  const since = Math.floor(Date.now() / 1000);
-  await sh(`kubectl taint node worker-c05 ToBeDeletedByClusterAutoscaler=${since}:NoSchedule`);
-  await shows(row("Other drains", "worker-c05"), /Being drained by cluster-autoscaler.*1 pod left/);
-  await link("worker-c05: Draining · 1 pod").waitFor();
-  await sh(
-    `kubectl create --raw /api/v1/namespaces/shop/pods/cart-0/eviction -f -`,
-    JSON.stringify({ apiVersion: "policy/v1", kind: "Eviction", metadata: { name: "cart-0" } }),
-  );
-  await link("worker-c05: Draining").waitFor({ state: "detached" });
+  await sh(`kubectl create -n shop pdb cart --selector=app=cart --min-available=1 &&
+    kubectl taint node worker-c05 ToBeDeletedByClusterAutoscaler=$(date +%s):NoSchedule`);
+  const eviction = JSON.stringify({
+    apiVersion: "policy/v1",
+    kind: "Eviction",
+    metadata: { name: "cart-0" },
+  });
+  const evict = `echo '${eviction}' | kubectl create --raw /api/v1/namespaces/shop/pods/cart-0/eviction -f -`;
+  const autoscaler = sh(`until ${evict}; do sleep 1; done`);
+  await shows(drain, "Being drained by cluster-autoscaler · 1 pod left");
+  await link("worker-c05: Blocked · 1 pod").waitFor();
+  await sh("kubectl delete -n shop pdb cart");
+  await autoscaler;
+  await drain.filter({ hasNotText: /left|Being drained/ }).waitFor();
   await sh("kubectl delete node worker-c05");
-  await region("Other drains").waitFor({ state: "detached" });
+  await drain.waitFor({ state: "detached" });
   await shows(region("Nodes"), "eu-west-1c 11 nodes");
 }
 
-async function aBlockedNodeStaysBlockedInAnOutage(relay: Relay) {
+async function aNodeIsBlockedThroughAnOutageUntilItsDrainerStops(relay: Relay) {
   const drain = start("kubectl", "drain", "worker-c03", "--force");
   const tile = link("worker-c03: Blocked · 1 pod");
   await tile.waitFor();
@@ -180,6 +186,9 @@ async function aBlockedNodeStaysBlockedInAnOutage(relay: Relay) {
   relay.setUp(true);
   await shows(header, "Live");
   drain.kill();
+  await shows(row("Other drains", "worker-c03"), /Cordoned by kubectl · 1 pod left.*Last eviction attempt/);
+  await link("worker-c03: Cordoned · 1 pod").waitFor();
+  await screenshot("stopped");
   await sh("kubectl uncordon worker-c03");
 }
 
@@ -193,7 +202,12 @@ async function aNodeThatIsNotReadyIsShownInEveryState() {
   await link("worker-c07: Drained · not ready").click();
   await shows(details, "Drained · not ready");
   await chip("Not ready").click();
-  await link("worker-a01:").waitFor({ state: "detached" });
+  // Without their kubelets, the other nodes soon are not ready either.
+  await page
+    .locator(".tile")
+    .filter({ hasNotText: /not ready/i })
+    .first()
+    .waitFor({ state: "detached" });
   assert((await tiles()).includes("worker-c07"));
   await chip("Not ready").click();
   await close();
@@ -203,7 +217,7 @@ async function aLostStoreIsAnnouncedEvenInAnOutage(relay: Relay) {
   await cause("lose-store");
   const loss = /came back without.*backup\.example\.com.*restore it first/;
   await shows(alert, loss);
-  await shows(alert, /stay cordoned.*worker-c07/);
+  await shows(alert, /stay cordoned.*kubectl drydock release worker-/);
   await row("Maintenances", "repair").waitFor({ state: "detached" });
   await screenshot("lost");
   relay.setUp(false);
@@ -227,7 +241,7 @@ export async function itStaysRightThroughFaults(url: string, relay: Relay) {
   await aFilterOnlyAddsMatches();
   await blockersBeyondTheReportedOnesAreNotLost();
   await anAutoscalerDrainsANodeAndDeletesIt();
-  await aBlockedNodeStaysBlockedInAnOutage(relay);
+  await aNodeIsBlockedThroughAnOutageUntilItsDrainerStops(relay);
   await aNodeThatIsNotReadyIsShownInEveryState();
   await aLostStoreIsAnnouncedEvenInAnOutage(relay);
 }
