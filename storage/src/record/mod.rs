@@ -239,11 +239,31 @@ impl Records {
 
     /// The body of a state record.
     pub(crate) fn state_body(&self, key: &Key, value: &Value) -> Result<Vec<u8>, RecordError> {
-        Ok(enveloped(&self.state_record(key, value)?))
+        Ok(enveloped(&self.state_record(
+            key,
+            value,
+            compress(&value.bytes),
+        )?))
     }
 
-    fn state_record(&self, key: &Key, value: &Value) -> Result<StateRecord, RecordError> {
-        let (codec, compressed) = compress(&value.bytes);
+    /// The bodies of the state record and the history record of a create. Both hold the same value, which is compressed once.
+    pub(crate) fn bodies_of_create(
+        &self,
+        key: &Key,
+        value: &Value,
+    ) -> Result<(Vec<u8>, Vec<u8>), RecordError> {
+        let compressed = compress(&value.bytes);
+        let state = self.state_record(key, value, compressed.clone())?;
+        let history = self.history_record(key, [None, Some(value)], compressed)?;
+        Ok((enveloped(&state), enveloped(&history)))
+    }
+
+    fn state_record(
+        &self,
+        key: &Key,
+        value: &Value,
+        (codec, compressed): (Codec, Vec<u8>),
+    ) -> Result<StateRecord, RecordError> {
         let crc = content_crc(key, value);
         let sealed = self.sealed(key, compressed, &[crc])?;
         let is_sealed = !sealed.key_id.is_empty();
@@ -267,7 +287,7 @@ impl Records {
         if !self.seal.has_stale() {
             return Ok(None);
         }
-        let record = self.state_record(key, value)?;
+        let record = self.state_record(key, value, compress(&value.bytes))?;
         Ok((!record.seal_key_id.is_empty()).then(|| enveloped(&record)))
     }
 
@@ -282,8 +302,20 @@ impl Records {
         for value in [old, new].into_iter().flatten() {
             plain.extend_from_slice(&value.bytes);
         }
-        let (codec, compressed) = compress(&plain);
-        let sides = [old, new].map(|value| value.map(|value| side(key, value)));
+        Ok(enveloped(&self.history_record(
+            key,
+            [old, new],
+            compress(&plain),
+        )?))
+    }
+
+    fn history_record(
+        &self,
+        key: &Key,
+        values: [Option<&Value>; 2],
+        (codec, compressed): (Codec, Vec<u8>),
+    ) -> Result<HistoryRecord, RecordError> {
+        let sides = values.map(|value| value.map(|value| side(key, value)));
         let crcs: Vec<_> = sides.iter().flatten().map(|side| side.content_crc).collect();
         let sealed = self.sealed(key, compressed, &crcs)?;
         let is_sealed = !sealed.key_id.is_empty();
@@ -304,7 +336,7 @@ impl Records {
             ..HistoryRecord::default()
         };
         record.sealed_crc = is_sealed.then(|| sealed_crc_of_change(&record));
-        Ok(enveloped(&record))
+        Ok(record)
     }
 
     /// Decodes and checks the value of a state record.
@@ -638,6 +670,14 @@ mod tests {
             let records = Records::new(Arc::new(Unsealed));
             let entry = records.entry(&key(), &state(&records, &value(&text))).unwrap();
             prop_assert_eq!(entry, Entry { value: value(&text), created: Revision(4), modified: Revision(9) });
+        }
+
+        #[test]
+        fn a_create_has_the_records_of_any_write(text in "[ab]{0,2000}") {
+            let (records, new) = (Records::new(Arc::new(Shift)), value(&text));
+            let (state, history) = records.bodies_of_create(&key(), &new).unwrap();
+            prop_assert_eq!(state, records.state_body(&key(), &new).unwrap());
+            prop_assert_eq!(history, records.history_body(&key(), None, Some(&new)).unwrap());
         }
 
         #[test]

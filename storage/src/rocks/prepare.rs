@@ -68,16 +68,16 @@ pub(crate) fn prepare(
     let Transaction { key, write, .. } = transaction;
     let base = write.base();
     let value = write.into_value();
-    let state_body = match &value {
-        Some(value) => records
-            .state_body(&key, value)
-            .map_err(|error| error.of_write())?,
-        None => Vec::new(),
-    };
     let old = before.map(|entry| &entry.value);
-    let history_body = records
-        .history_body(&key, old, value.as_ref())
-        .map_err(|error| error.of_write())?;
+    let bodies = || match (old, &value) {
+        (None, Some(new)) => records.bodies_of_create(&key, new),
+        (_, Some(new)) => Ok((
+            records.state_body(&key, new)?,
+            records.history_body(&key, old, Some(new))?,
+        )),
+        (_, None) => Ok((Vec::new(), records.history_body(&key, old, None)?)),
+    };
+    let (state_body, history_body) = bodies().map_err(|error| error.of_write())?;
     Ok(Prepared {
         base,
         value,
