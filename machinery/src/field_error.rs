@@ -48,7 +48,7 @@ impl FieldPath {
         if self.0.is_empty() {
             return Self::new(name);
         }
-        Self(format!("{}.{name}", self.0))
+        Self([self.0.as_str(), ".", name].concat())
     }
 
     /// An item of this list.

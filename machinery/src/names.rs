@@ -83,15 +83,18 @@ pub(crate) fn as_prefix(prefix: &str) -> String {
 #[must_use]
 pub fn label_key_errors(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
-    let shape = format!(
-        "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric \
+    let shape = || {
+        format!(
+            "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric \
          character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '{LABEL_KEY_REGEX}')"
-    );
+        )
+    };
     let name = match value.split_once('/') {
         None => value,
         Some((_, rest)) if rest.contains('/') => {
             return vec![format!(
-                "a valid label key {shape} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
+                "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
+                shape()
             )];
         }
         Some(("", name)) => {
@@ -113,7 +116,7 @@ pub fn label_key_errors(value: &str) -> Vec<String> {
         errors.push(format!("name part {}", too_long(MAX_LABEL_BYTES, "bytes")));
     }
     if !is_label_shaped(name) {
-        errors.push(format!("name part {shape}"));
+        errors.push(format!("name part {}", shape()));
     }
     errors
 }

@@ -1,5 +1,6 @@
 //! JSON decoding into sorted maps, with detection of duplicate keys.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -25,7 +26,8 @@ use crate::field_error::MAX_ERRORS;
 /// [`DecodeError::Syntax`] if `bytes` are not a single JSON document; [`DecodeError::TooDeep`] if nesting exceeds the
 /// limit.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
-    let text = String::from_utf8_lossy(bytes);
+    // The strict check reads many bytes at a time, and the lossy one does not.
+    let text = str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed);
     match parse(&text) {
         Ok(decoded) => Ok(decoded),
         Err(error) => match syntax::replace_lone_surrogates(&text) {
