@@ -206,7 +206,8 @@ where
             let (activity, upgraded) = (Arc::clone(&activity), Arc::clone(&upgraded));
             let (connection, service) = (Arc::clone(&connection), Arc::clone(&service));
             let unanswered = cancellations.begin();
-            async move {
+            // Box the future, which has several kilobytes: hyper and tokio move it a dozen times before they poll it.
+            Box::pin(async move {
                 let response = service.serve(&connection, request).await;
                 unanswered.answered();
                 let (mut response, messages) = websocket::take_messages(response);
@@ -217,7 +218,7 @@ where
                     response.headers_mut().insert(header::CONNECTION, close);
                 }
                 Ok::<_, !>(response.map(|body| activity.outgoing.track(body.with_guard(busy))))
-            }
+            })
         })
     };
     if http2 {
