@@ -10,6 +10,7 @@ mod error;
 mod json;
 pub(crate) mod kinds;
 mod lease;
+mod paths;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -19,7 +20,7 @@ mod yaml;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -35,7 +36,7 @@ use serde_json::Value;
 use self::api::Objects;
 use self::duplicates::DuplicateChoice;
 use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
-use self::kinds::{KNOWN, KnownKind, PROTECTING_RESOURCES};
+use self::kinds::{KNOWN, KnownKind};
 use self::paths::{dumps_in, is_diagnostic, name_of};
 use self::text::{DumpText, Sink};
 use self::unapplied::{Unapplied, without_nulls};
@@ -124,7 +125,16 @@ impl Dump {
         for path in paths {
             dump.read_path(path, &mut manifests)?;
         }
+        for (object, file) in &dump.wrapped {
+            let name = object.name_if_absent(&dump.objects);
+            dump.unidentified
+                .extend(name.map(|name| format!("{name} in {file}")));
+        }
         if dump.has_only_manifests() {
+            let skipped = format!("{} without a kind", counted(dump.foreign_documents, "document"));
+            dump.unapplied
+                .other_kinds
+                .extend((dump.foreign_documents > 0).then_some(skipped));
             return Ok(dump);
         }
         if let Some((_, error)) = manifests
@@ -132,11 +142,6 @@ impl Dump {
             .find(|(key, _)| !dump.positions.contains_key(key))
         {
             return Err(error);
-        }
-        for (object, file) in &dump.wrapped {
-            let name = object.name_if_absent(&dump.objects);
-            dump.unidentified
-                .extend(name.map(|name| format!("{name} in {file}")));
         }
         if dump.pods.is_empty() {
             if let Some(objects) = dump.describe_unidentified() {
@@ -604,52 +609,6 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a str, line: usize) -> Result<T, DumpEr
     }
     serde_json::from_str(json)
         .map_err(|error| DumpError::Invalid(line, format!("the object is not valid: {error}")))
-}
-
-fn name_of(path: &Path) -> String {
-    if path == Path::new("-") {
-        return "standard input".to_owned();
-    }
-    path.display().to_string()
-}
-
-/// Whether the file is diagnostic output that `oc adm must-gather` saves beside the Kubernetes objects. Such a file may be empty.
-fn is_diagnostic(path: &Path) -> bool {
-    const OBJECTS: [&str; 2] = ["cluster-scoped-resources", "namespaces"];
-    let mut directories = path.ancestors().skip(1);
-    let part = directories.find(|one| OBJECTS.iter().all(|name| one.with_file_name(name).is_dir()));
-    path.parent().is_some_and(|parent| parent.ends_with("etcd_info"))
-        || part
-            .and_then(Path::file_name)
-            .is_some_and(|part| OBJECTS.iter().all(|name| part != *name))
-}
-
-fn has_extension(path: &Path, known: &[&str]) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    known.iter().any(|one| extension.eq_ignore_ascii_case(one))
-}
-
-/// The subdirectories and the JSON and YAML files in a directory, sorted by name. Symbolic links to directories are skipped,
-/// since they could form a cycle.
-fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = entry.path();
-        // Include a compressed dump that has no unpacked copy, so that the user gets an error that says to unpack it. Skipping
-        // the file would make a partial dump look complete.
-        let unpacked = path.with_extension("");
-        let is_packed = has_extension(&path, &["gz", "zip", "zst", "xz", "bz2"]) && !unpacked.exists();
-        let is_dump = has_extension(
-            if is_packed { &unpacked } else { &path },
-            &["json", "yaml", "yml"],
-        );
-        if entry.file_type()?.is_dir() || (is_dump && path.is_file()) {
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    Ok(paths)
 }
 
 /// The entry point for fuzzing: reads any bytes as a dump. It must not panic, hang or use unbounded memory.

@@ -549,6 +549,9 @@ async fn what_cannot_be_judged_fails_with_its_cause() {
         assert!(error.to_string().contains(cause), "{cause}: {error}");
         assert_eq!(error.exit_status(), ExitStatus::Failure);
     }
+    let of_cluster = with(pdb("maxUnavailable", 0), &json!({"metadata": {"uid": "1"}}));
+    let wrapped = yaml(&[web(2), json!({"object": of_cluster})]);
+    assert!(check_file(&wrapped, "").await.is_err());
     let broken = CHART.replace("minAvailable: 1", "minAvailable: [");
     let error = check_file(&broken, "").await.unwrap_err().to_string();
     assert!(error.contains("shop/templates/pdb.yaml"), "{error}");
