@@ -68,7 +68,9 @@ async function nothingIsClipped() {
     const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
     const overflows = (one: HTMLElement) =>
       one.scrollWidth > one.clientWidth + 1 || one.scrollHeight > one.clientHeight + 1;
-    const isBroken = (word: HTMLElement) => word.textContent.length < 40 && word.offsetHeight > 30;
+    // No character is wider than 8 px.
+    const fits = (word: HTMLElement) => word.textContent.length * 8 < (word.parentElement?.offsetWidth ?? 0);
+    const isBroken = (word: HTMLElement) => fits(word) && word.offsetHeight > 30;
     return [
       ...all("main .card, .rows p, .member > .message").filter(overflows),
       ...all(".word").filter(isBroken),

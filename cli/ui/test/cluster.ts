@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname } from "node:path";
@@ -35,9 +35,21 @@ async function firstOutput(child: ReturnType<typeof start>) {
   return String(line).trim();
 }
 
-export async function startUi(...flags: string[]) {
-  const child = start("kubectl", "drydock", "ui", ...flags);
+async function served(child: ReturnType<typeof start>) {
   return { url: await firstOutput(child), stop: () => child.kill("SIGINT") };
+}
+
+export const startUi = (...flags: string[]) => served(start("kubectl", "drydock", "ui", ...flags));
+
+/** Starts the page without flags, as most users do. Its kubeconfig has the user `operator`, and goes through the relay. */
+export async function startOperatorsUi(relay: Relay) {
+  await sh('kubectl config rename-context "$(kubectl config current-context)" production');
+  const config = JSON.parse(await sh("kubectl config view --raw --minify -o json"));
+  config.clusters[0].cluster.server = relay.url;
+  config.users[0].user.as = "operator";
+  const path = `${KUBECONFIG}.operator`;
+  writeFileSync(path, JSON.stringify(config), { mode: 0o600 });
+  return served(start("env", `KUBECONFIG=${path}`, "kubectl", "drydock", "ui"));
 }
 
 export type Ui = Awaited<ReturnType<typeof startUi>>;

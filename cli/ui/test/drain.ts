@@ -71,7 +71,7 @@ async function missingPermissionsAreNamed() {
   await page.goto((await startUi("--as=developer", "--namespace=shop")).url);
   await shows(alert, "no permission to watch nodes, nodemaintenances, noderollouts.");
   await link("shop/postgres-0").click();
-  await shows(details, /kubectl --context=\S+ --as=developer get pdb postgres/);
+  await shows(details, "kubectl --context=production --as=developer get pdb postgres");
   await screenshot("forbidden");
 }
 
@@ -85,10 +85,8 @@ async function theKeyboardReachesACommandThatUnblocks() {
   await page.keyboard.press("Enter");
   await shows(details, "Copied");
   // The page's user may not change the PDB, so the administrator runs the command.
-  const copied = await page.evaluate(() => navigator.clipboard.readText());
-  const command = copied.replace(/ --(server|as)=\S+/g, "");
-  const explain = "kubectl drydock explain shop/postgres-0 --context=$(kubectl config current-context)";
-  assert((await sh(explain)).includes(command));
+  const command = await page.evaluate(() => navigator.clipboard.readText());
+  assert((await sh("kubectl drydock explain shop/postgres-0 --context=production")).includes(command));
   await page.keyboard.press("Escape");
   await focused(link("worker-a03:")).waitFor();
   await page.keyboard.type("/kernel-upgrade");

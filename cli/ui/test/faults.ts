@@ -86,10 +86,9 @@ async function eachFailedNodeHasItsOwnCommands() {
 }
 
 async function aCopiedCommandStaysWithThePagesCluster() {
-  const context = await sh("kubectl config current-context");
   const all = await page.locator(".command code").allTextContents();
   assert(all.length > (await commands()).length, "Check offers commands too");
-  for (const command of all) assert(command.includes(` --context=${context}`), command);
+  for (const command of all) assert(command.includes(" --context=production"), command);
   await details.locator(".command", { hasText: "skip" }).getByRole("button").click();
   await shows(details, "Copied");
   const copied = await page.evaluate(() => navigator.clipboard.readText());

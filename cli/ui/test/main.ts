@@ -2,19 +2,19 @@
 
 import assert from "node:assert/strict";
 import { browser, faults, page } from "./browser";
-import { populate, startRelay, startUi } from "./cluster";
+import { populate, startOperatorsUi, startRelay, startUi } from "./cluster";
 import { itFollowsADrain } from "./drain";
 import { itStaysRightThroughFaults } from "./faults";
 import { everyViewSaysTheSame } from "./views";
 
 await populate();
 const relay = await startRelay();
-const ui = await startUi("--as=operator", `--server=${relay.url}`);
 try {
   const steps = {
-    drain: () => itFollowsADrain(ui, relay),
-    views: () => everyViewSaysTheSame(ui.url, relay),
-    faults: () => itStaysRightThroughFaults(ui.url, relay),
+    drain: async () => itFollowsADrain(await startOperatorsUi(relay), relay),
+    views: async () =>
+      everyViewSaysTheSame((await startUi("--as=operator", `--server=${relay.url}`)).url, relay),
+    faults: async () => itStaysRightThroughFaults((await startOperatorsUi(relay)).url, relay),
   }[process.argv[2] ?? ""];
   assert(steps, "the argument names no test");
   await steps();

@@ -50,7 +50,7 @@ async function aDrainThroughTheBridgeWaitsAndIsBlocked() {
   await link("worker-c03: Blocked").waitFor();
   assert.match(
     await sh("kubectl drydock status"),
-    /c02 .*1 pod left, 1 waiting\.\n.*c03 .*1 pod left, 1 blocked\./,
+    /c02 .*1 pod left, 1 waiting\..*\n.*c03 .*1 pod left, 1 blocked\./,
   );
   for (const drain of drains) drain.kill();
   await sh("kubectl uncordon worker-c02 worker-c03");
