@@ -27,6 +27,8 @@ use crate::api::{ApiKind, Session, is_served};
 use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::concurrent::try_flat;
 use crate::error::Error;
+use crate::output::abridged;
+use crate::terminal::note;
 use crate::unread::{UnreadReason, UnreadResource, UnreadResources};
 
 /// If a report on part of the cluster needs at most this many namespaces, the objects of each are listed separately.
@@ -255,6 +257,17 @@ impl<'a> TolerantReader<'a> {
     /// Sets the installed list, unless another has taken its place. `None` means that it cannot be read.
     pub(crate) fn set_surge_workloads(&self, installed: Option<WorkloadList>) {
         let mut list = self.surge_workloads.borrow_mut();
+        if let Some((own, installed)) = list.as_ref().zip(installed.as_ref()) {
+            let kept: BTreeSet<_> = own.entries().iter().collect();
+            let mut dropped = installed.entries().to_vec();
+            dropped.retain(|entry| !kept.contains(entry));
+            if !dropped.is_empty() {
+                note(&format!(
+                    "Warning: an upgrade with these values removes from surge.workloads: {}.",
+                    abridged(&dropped)
+                ));
+            }
+        }
         *list = list.take().or(installed);
         if list.is_none() {
             self.unread()

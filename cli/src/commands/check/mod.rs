@@ -35,6 +35,7 @@ use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
 use crate::cluster::installation;
 use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
+use crate::components::DEFAULT_NAMESPACE;
 use crate::connection::ConnectionFlags;
 use crate::error::Error;
 use crate::output::{print, print_with_verdict};
@@ -206,9 +207,16 @@ fn of_manifests(
         ));
     }
     let (mut facts, manifests) = manifests::apply(unapplied, namespace.unwrap_or("default"))?;
-    let deadline;
-    (facts.surge, facts.surges_rollouts, deadline) = CHART_DEFAULTS;
-    let listed = flags.values.as_deref().map(values::read).transpose()?.flatten();
+    let (mode, surges_rollouts, deadline) = CHART_DEFAULTS;
+    let chosen = flags
+        .values
+        .as_deref()
+        .map(values::read)
+        .transpose()?
+        .unwrap_or_default();
+    facts.surge = chosen.mode.unwrap_or(mode);
+    facts.surges_rollouts = chosen.argo_rollouts.unwrap_or(surges_rollouts);
+    let listed = chosen.workloads;
     (facts.spec, facts.surge_workloads) = (default_drain(), listed.clone().unwrap_or_default());
     let scenario = UpgradeScenario {
         spare_nodes: flags.spare_nodes.into(),
@@ -252,7 +260,12 @@ async fn scope<'a>(
         },
         pods: None,
         is_saved_gradually: false,
-        surge_workloads: flags.values.as_deref().map(values::read).transpose()?.flatten(),
+        surge_workloads: flags
+            .values
+            .as_deref()
+            .map(values::read)
+            .transpose()?
+            .and_then(|one| one.workloads),
         values_command: session.for_same_cluster(&values::command(namespace, flags)),
     })
 }
@@ -413,7 +426,10 @@ async fn read_facts(
         )),
     )?;
     add_workloads(&mut facts);
-    read.set_surge_workloads((installation == InstallationState::NotInstalled).then(WorkloadList::default));
+    read.set_surge_workloads(match installation {
+        InstallationState::NotInstalled => Box::pin(leftover_list(session)).await,
+        _ => None,
+    });
     facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
     facts.budgets.retain(|one| !is_placeholder(&one.metadata));
@@ -421,6 +437,14 @@ async fn read_facts(
     facts.unread = read.unread().constraints();
     facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     Ok((facts, installation, bridge))
+}
+
+/// The list of a Helm release whose `APIServices` were deleted in an emergency; empty if there is no such release.
+async fn leftover_list(session: &Session) -> Option<WorkloadList> {
+    match installation::lease(session, DEFAULT_NAMESPACE).await {
+        Ok(Some(lease)) => WorkloadList::published(&lease.metadata),
+        _ => Some(WorkloadList::default()),
+    }
 }
 
 /// Fails if the namespace is not known to exist, so that a typo is not reported as safe. For a user who may not read Namespaces,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use drydock_connect::file;
 use drydock_drain::preflight::check::{UpgradeOutcome, WorkloadPrediction};
-use drydock_drain::surge::WorkloadList;
+use drydock_drain::surge::{SurgeMode, WorkloadList};
 use drydock_machinery::codec::yaml;
 use serde_json::Value;
 
@@ -15,32 +15,51 @@ use crate::components::DEFAULT_NAMESPACE;
 use crate::error::Error;
 use crate::terminal::{note, printable, quoted};
 
-/// Reads `surge.workloads`. `None` if the file does not set it, since Helm would then keep the installed list.
-pub(super) fn read(path: &Path) -> Result<Option<WorkloadList>, Error> {
-    let what = format!("the values file {}", printable(&path.display().to_string()));
-    let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
-    let list = parse(&text).map_err(|why| Error::Usage(format!("{what} is invalid: {}", printable(&why))))?;
-    if list.is_none() {
-        note(&format!(
-            "Warning: {what} does not set surge.workloads, and so changes nothing."
-        ));
-    }
-    Ok(list)
+/// What a values file sets. Helm keeps the installed value of each field that is `None`.
+#[derive(Debug, Default)]
+pub(super) struct SurgeValues {
+    pub(super) workloads: Option<WorkloadList>,
+    pub(super) mode: Option<SurgeMode>,
+    pub(super) argo_rollouts: Option<bool>,
 }
 
-fn parse(text: &str) -> Result<Option<WorkloadList>, String> {
+pub(super) fn read(path: &Path) -> Result<SurgeValues, Error> {
+    let what = format!("the values file {}", printable(&path.display().to_string()));
+    let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
+    let values =
+        parse(&text).map_err(|why| Error::Usage(format!("{what} is invalid: {}", printable(&why))))?;
+    if values.workloads.is_none() {
+        note(&format!("Warning: {what} does not set surge.workloads."));
+    }
+    Ok(values)
+}
+
+fn parse(text: &str) -> Result<SurgeValues, String> {
     let decoded = yaml::decode(text.as_bytes()).map_err(|error| error.to_string())?;
     if let Some(duplicate) = decoded.duplicates.first() {
         return Err(duplicate.to_string());
     }
-    let Some(list) = decoded.value.pointer("/surge/workloads") else {
-        return Ok(None);
-    };
-    let entries: Option<Vec<String>> = serde_json::from_value(Value::clone(list))
+    let field = |name: &str| decoded.value.get("surge")?.get(name);
+    let mode = field("mode")
+        .filter(|mode| !mode.is_null())
+        .map(|mode| match mode {
+            // YAML reads a bare `off` as false.
+            Value::Bool(false) => Some(SurgeMode::Off),
+            _ => mode.as_str()?.parse().ok(),
+        });
+    Ok(SurgeValues {
+        workloads: field("workloads").map(workload_list).transpose()?,
+        mode: mode
+            .map(|mode| mode.ok_or("surge.mode must be annotated, all or off"))
+            .transpose()?,
+        argo_rollouts: field("argoRollouts").and_then(Value::as_bool),
+    })
+}
+
+fn workload_list(list: &Value) -> Result<WorkloadList, String> {
+    let entries: Option<Vec<String>> = serde_json::from_value(list.clone())
         .map_err(|_| "surge.workloads must be a list of NAMESPACE/NAME".to_owned())?;
-    let list = WorkloadList::new(entries.unwrap_or_default());
-    list.map(Some)
-        .map_err(|error| format!("in surge.workloads, {error}"))
+    WorkloadList::new(entries.unwrap_or_default()).map_err(|error| format!("in surge.workloads, {error}"))
 }
 
 /// The command that prints the values for the same input and scope.

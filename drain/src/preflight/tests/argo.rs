@@ -43,7 +43,7 @@ fn a_rollout_is_one_workload_and_follows_the_mode_and_its_annotations() {
     rollout("a")
         .with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "false"}))
         .finds("?SingleReplica")
-        .says("the Rollout has the annotation");
+        .says("the Rollout opts out with the annotation");
 }
 
 #[test]

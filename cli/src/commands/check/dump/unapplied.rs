@@ -192,7 +192,16 @@ fn only_lists(file: &Path, entries: &[PathBuf]) -> bool {
 pub(crate) fn without_nulls(json: &str) -> Value {
     fn prune(value: &mut Value) -> bool {
         match value {
-            Value::Object(fields) => fields.retain(|_, field| prune(field)),
+            Value::Object(fields) => fields.retain(|key, field| {
+                // In a map of texts, Kubernetes reads a null as the empty text.
+                if matches!(key.as_str(), "labels" | "matchLabels" | "annotations") {
+                    let texts = field.as_object_mut().into_iter().flat_map(|all| all.values_mut());
+                    texts
+                        .filter(|text| text.is_null())
+                        .for_each(|text| *text = "".into());
+                }
+                prune(field)
+            }),
             Value::Array(items) => items.retain_mut(prune),
             _ => {}
         }

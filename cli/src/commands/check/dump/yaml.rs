@@ -80,16 +80,14 @@ fn indent(line: &[u8]) -> Option<usize> {
     (!matches!(text, [] | [b'#', ..])).then_some(line.len() - text.len())
 }
 
-/// Quotes the strings that kubectl leaves bare, although YAML gives them another meaning: the key `<<`, and a text that looks like
-/// a number too large for a float, such as the commit hash `12e45678`.
+/// Quotes the text `<<`, which kubectl leaves bare, although YAML gives it another meaning.
 fn with_missing_quotes(line: &str) -> String {
     let mut rest = line.trim_start();
     while let Some(item) = rest.strip_prefix("- ") {
         rest = item;
     }
     let quoted = |text: &str| {
-        let overflows = text.parse().is_ok_and(f64::is_infinite);
-        if text == "<<" || overflows {
+        if text == "<<" {
             format!("'{text}'")
         } else {
             text.to_owned()

@@ -638,3 +638,26 @@ async fn a_dump_keeps_its_result_and_names_the_manifests_that_it_passes_over() {
     );
     assert_eq!(check_path(directory.path(), None).await.unwrap().upgrade, before);
 }
+
+#[tokio::test]
+async fn values_that_turn_surges_off_and_a_null_in_a_selector_are_not_passed_over() {
+    let single = yaml(&[opted_in(web(1)), pdb("minAvailable", 1)]);
+    for (text, expected) in [
+        ("surge: {workloads: []}", UpgradeOutcome::Unharmed),
+        ("surge: {mode: 'off'}", UpgradeOutcome::Blocks),
+        ("surge: {mode: off}", UpgradeOutcome::Blocks),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), text).unwrap();
+        let forecast = check_file(&single, &format!("--values {}", file.path().display()))
+            .await
+            .unwrap();
+        assert_eq!(forecast.upgrade.workloads[0].drydock, expected, "{text}");
+    }
+    let unset = with(
+        pdb("maxUnavailable", 1),
+        &json!({"spec": {"selector": {"matchLabels": {"app": null}}}}),
+    );
+    let forecast = check_file(&yaml(&[web(2), unset]), "").await.unwrap();
+    assert_ne!(forecast.upgrade.workloads[0].drydock, UpgradeOutcome::Unharmed);
+}

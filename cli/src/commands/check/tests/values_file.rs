@@ -53,7 +53,12 @@ async fn with_values(
 
 fn entries(forecast: &Forecast) -> Vec<String> {
     let printed = file(&values::render(forecast).unwrap());
-    values::read(printed.path()).unwrap().unwrap().entries().to_vec()
+    values::read(printed.path())
+        .unwrap()
+        .workloads
+        .unwrap()
+        .entries()
+        .to_vec()
 }
 
 /// The workloads that stay up because they are listed.
