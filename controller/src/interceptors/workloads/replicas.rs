@@ -181,12 +181,22 @@ impl WorkloadLookup {
         };
         !self.interceptors(pod).is_empty()
             || (replicaset::INTERCEPTOR.applies)(cluster, pod)
-            || (lacks_workload() && self.has_opt_in(pod.namespace()))
+            || (lacks_workload()
+                && (deployment::seems_opted_in(cluster, pod) || self.has_workload_opt_in(pod.namespace())))
     }
 
-    /// Whether the controller's flags, the Namespace or anything in it opts in. A ReplicaSet has the annotations of its Deployment or
-    /// Argo Rollout, so it shows the opt-in of an owner that is not cached.
+    /// Whether anything opts in for the namespace, even one of its pods. This reads all of them, so do not call it for each pod.
     pub(crate) fn has_opt_in(&self, namespace: &str) -> bool {
+        self.has_workload_opt_in(namespace)
+            || self.0.get().is_some_and(|cluster| {
+                let pods = cluster.context.stores.pods.in_namespace(namespace);
+                pods.iter().any(|pod| deployment::seems_opted_in(cluster, pod))
+            })
+    }
+
+    /// Whether the controller's flags, the Namespace or a workload in it opts in. A ReplicaSet has the annotations of its Deployment or
+    /// Argo Rollout, so it shows the opt-in of an owner that is not cached.
+    fn has_workload_opt_in(&self, namespace: &str) -> bool {
         self.0.get().is_some_and(|cluster| {
             deployment::has_opt_in(cluster, namespace)
                 || cluster.replica_sets.has_opt_in(namespace)

@@ -35,8 +35,8 @@ use kube::{Resource, ResourceExt};
 
 use self::decide::{Decision, decide};
 use self::double_count::DoubleCounts;
-pub(super) use self::opt_in::{has_opt_in, opt_in_source};
-use self::opt_in::{identity, opt_in, seems_opted_in};
+pub(super) use self::opt_in::{has_opt_in, opt_in_source, seems_opted_in};
+use self::opt_in::{identity, opt_in};
 pub(super) use self::prediction::{
     awaits_replacement, protected_replicas, skip, without_opt_in, would_surge,
 };

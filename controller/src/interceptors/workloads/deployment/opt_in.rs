@@ -46,7 +46,7 @@ pub(in crate::interceptors::workloads) fn opt_in_source(
 }
 
 /// Decides without the workload's object. The pod shows the workload's name, and a ReplicaSet has its owner's annotations.
-pub(super) fn seems_opted_in(cluster: &WorkloadCaches, pod: &Pod) -> bool {
+pub(in crate::interceptors::workloads) fn seems_opted_in(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     let workload = pods::workload(&pod.metadata).filter(|(kind, _)| ReplicaSetOwner::named(kind).is_some());
     let owner = ObjectMeta {
         name: workload.map(|(_, name)| name.to_owned()),
@@ -66,7 +66,6 @@ pub(in crate::interceptors::workloads) fn has_opt_in(cluster: &WorkloadCaches, n
         let choice = PodChoice::new(&blank, false);
         select(cluster, namespace, (ReplicaSetOwner::default(), owner), choice).is_ok()
     };
-    let pods = || cluster.context.stores.pods.in_namespace(namespace);
     selects(&blank)
         || cluster
             .deployments
@@ -78,5 +77,4 @@ pub(in crate::interceptors::workloads) fn has_opt_in(cluster: &WorkloadCaches, n
             .in_namespace(namespace)
             .iter()
             .any(|one| selects(&one.metadata))
-        || pods().iter().any(|pod| seems_opted_in(cluster, pod))
 }
