@@ -1,7 +1,7 @@
 //! Decides what a program other than Drydock is doing to a node: draining it, or only keeping it cordoned. The controller's metric
 //! and Events, the plugin's commands and the web page all ask here.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
 use super::drainers::{self, DRYDOCK, DrainerTimeout, RetryBehavior};
@@ -91,9 +91,13 @@ impl<'a> OtherDrain<'a> {
         if is_own_cordon && attempts.is_empty() {
             return None;
         }
+        // A record can outlive any pause: the descheduler's lasts for hours.
+        let is_prompt = drain.drainer.retries == RetryBehavior::Promptly;
+        let longest_pause = SignedDuration::from_mins(if is_prompt { 5 } else { 15 });
         let may_resume = attempts.iter().any(|(user, one)| {
             let caller = drainers::of_user(user);
-            !one.has_given_up(node, &DrainEvidence { caller, ..evidence }, now)
+            one.last.is_none_or(|last| now.duration_since(last) < longest_pause)
+                && !one.has_given_up(node, &DrainEvidence { caller, ..evidence }, now)
         });
         let is_at_work = match drain.drainer.timeout {
             // Karpenter does not give up, and makes no attempt for a pod that it has to wait for.

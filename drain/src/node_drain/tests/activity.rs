@@ -34,6 +34,7 @@ fn each_drainer_counts_as_draining_through_its_own_pauses() {
         (kubectl().attempted(100), 1100, Some(Cordoned)),
         // Somebody cordoned the node by hand, and any program may have made the attempts.
         (kubectl().attempted(150), 230, Some(PAUSED)),
+        (kubectl().attempted(150), 500, Some(GAVE_UP)),
         (node().cordoned("kured").attempted(100), 1099, Some(Draining)),
         (node().cordoned("kured").attempted(100), 1100, Some(Cordoned)),
         (eks(), 101, Some(Cordoned)),
