@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
 use super::record::{DrainRecord, History};
@@ -11,6 +11,9 @@ use crate::node_record::record;
 
 /// How many maintenances a `DrainedNode` lists at most.
 const MAX_MAINTENANCES: usize = 4;
+
+/// How long ago a drain that is under way was last noted as such, at most.
+const LONGEST_TICK: SignedDuration = SignedDuration::from_secs(3);
 
 /// A node that is being drained.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,10 +49,18 @@ impl DrainedNode {
 
     /// Whether `drain`, one of this node's entries in the history, describes the drain that is going on now.
     pub(super) fn continues(&self, drain: &DrainRecord) -> bool {
+        // Until a node has its cordon taint, each write of its record moves the time of its cordon.
+        let is_rewritten = |signaled: Timestamp| {
+            !self.maintenances.is_empty()
+                && drain.is_unfinished
+                && signaled.duration_since(drain.ended_at()) <= LONGEST_TICK
+        };
         drain.drainer == self.drainer
             && (drain.maintenances == self.maintenances
                 || !drain.maintenances.is_disjoint(&self.maintenances))
-            && self.signaled_at.is_none_or(|signaled| signaled <= drain.ended)
+            && self
+                .signaled_at
+                .is_none_or(|signaled| signaled <= drain.ended || is_rewritten(signaled))
     }
 
     /// The start of the drain, given the creation time of one of its EvictionRequests. A request can be older than the drain, so
@@ -95,5 +106,27 @@ impl History {
             .extend(drained_node.maintenances.iter().cloned());
         drain.rollout = drain.rollout.take().or_else(|| drained_node.rollout.clone());
         Some(drain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_time_of_the_cordon_splits_no_drain_that_a_maintenance_has_under_way() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        for (maintenance, signaled, entries) in [(Some("m"), 11, 1), (Some("m"), 60, 2), (None, 11, 2)] {
+            let mut history = History::default();
+            let mut node = DrainedNode {
+                signaled_at: Some(at(0)),
+                maintenances: maintenance.into_iter().map(str::to_owned).collect(),
+                ..DrainedNode::default()
+            };
+            history.drain_entry(&node, at(0)).unwrap().under_way = Some(at(10));
+            node.signaled_at = Some(at(signaled));
+            history.drain_entry(&node, at(signaled));
+            assert_eq!(history.drains.len(), entries, "{maintenance:?} {signaled}");
+        }
     }
 }
