@@ -52,7 +52,15 @@ pub(super) async fn run(
     for one in &found {
         let (object, done) = if goal == DrainGoal::Gone {
             session.delete(one).await?;
-            (json!(one), "canceled")
+            let has_ended = one.spec.stage == Stage::Complete;
+            (
+                json!(one),
+                if has_ended {
+                    "had ended already, and is deleted"
+                } else {
+                    "canceled"
+                },
+            )
         } else if one.spec.stage == Stage::Complete {
             (json!(one), "is completed already")
         } else {

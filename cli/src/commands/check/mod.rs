@@ -216,12 +216,18 @@ fn of_manifests(
         .unwrap_or_default();
     facts.surge = chosen.mode.unwrap_or(mode);
     facts.surges_rollouts = chosen.argo_rollouts.unwrap_or(surges_rollouts);
+    let mut excluded_namespaces = BTreeSet::from_iter(chosen.unbridged_namespaces);
+    excluded_namespaces.insert(DEFAULT_NAMESPACE.to_owned());
+    if chosen.is_bridge_off {
+        excluded_namespaces.extend(namespaces_of(&facts));
+    }
     let listed = chosen.workloads;
     (facts.spec, facts.surge_workloads) = (default_drain(), listed.clone().unwrap_or_default());
     let scenario = UpgradeScenario {
         spare_nodes: flags.spare_nodes.into(),
         ignored: flags.ignore.clone(),
         bridge: Some(BridgeSettings {
+            excluded_namespaces,
             deadline: Some(deadline),
             ..BridgeSettings::default()
         }),

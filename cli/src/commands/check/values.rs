@@ -17,13 +17,15 @@ use crate::terminal::{note, printable, quoted};
 
 /// What a values file sets. Helm keeps the installed value of each field that is `None`.
 #[derive(Debug, Default)]
-pub(super) struct SurgeValues {
+pub(super) struct ChosenValues {
     pub(super) workloads: Option<WorkloadList>,
     pub(super) mode: Option<SurgeMode>,
     pub(super) argo_rollouts: Option<bool>,
+    pub(super) is_bridge_off: bool,
+    pub(super) unbridged_namespaces: Vec<String>,
 }
 
-pub(super) fn read(path: &Path) -> Result<SurgeValues, Error> {
+pub(super) fn read(path: &Path) -> Result<ChosenValues, Error> {
     let what = format!("the values file {}", printable(&path.display().to_string()));
     let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
     let values =
@@ -34,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<SurgeValues, Error> {
     Ok(values)
 }
 
-fn parse(text: &str) -> Result<SurgeValues, String> {
+fn parse(text: &str) -> Result<ChosenValues, String> {
     let decoded = yaml::decode(text.as_bytes()).map_err(|error| error.to_string())?;
     if let Some(duplicate) = decoded.duplicates.first() {
         return Err(duplicate.to_string());
@@ -47,7 +49,14 @@ fn parse(text: &str) -> Result<SurgeValues, String> {
             Value::Bool(false) => Some(SurgeMode::Off),
             _ => mode.as_str()?.parse().ok(),
         });
-    Ok(SurgeValues {
+    let bridge = |name: &str| decoded.value.get("bridge")?.get(name);
+    let excluded = bridge("excludedNamespaces")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    Ok(ChosenValues {
+        is_bridge_off: bridge("mode").is_some_and(|mode| *mode == "off" || mode.as_bool() == Some(false)),
+        unbridged_namespaces: excluded.filter_map(Value::as_str).map(str::to_owned).collect(),
         workloads: field("workloads").map(workload_list).transpose()?,
         mode: mode
             .map(|mode| mode.ok_or("surge.mode must be annotated, all or off"))

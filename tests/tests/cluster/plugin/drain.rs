@@ -157,7 +157,7 @@ async fn drains_are_repeated_and_ended_by_node_or_selector(cluster: &Cluster, pl
                 "@-1 (cordoned before the maintenance",
             ),
             ("complete node/@-0 @-1", 0, "is completed already"),
-            (&format!("cancel {} --wait", name.trim_end()), 0, "canceled"),
+            (&format!("cancel {} --wait", name.trim_end()), 0, "is deleted"),
             ("cordon @-0", 0, "cordoned"),
             ("drain @-0 --name cordon-@-0 -o yaml", 0, "stage: Drain"),
             ("uncordon @-0", 0, "node/@-0 uncordoned"),

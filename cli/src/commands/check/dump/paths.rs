@@ -1,6 +1,8 @@
 //! Finds and names the files that `check` reads.
 
 use std::path::{Path, PathBuf};
+
+use crate::terminal::{note, printable};
 use std::{fs, io};
 
 pub(super) fn name_of(path: &Path) -> String {
@@ -43,6 +45,11 @@ pub(super) fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
         );
         if entry.file_type()?.is_dir() || (is_dump && path.is_file()) {
             paths.push(path);
+        } else if path.is_dir() {
+            let name = printable(&name_of(&path));
+            note(&format!(
+                "Warning: {name} is a link to a directory, and is not read. Name it with -f."
+            ));
         }
     }
     paths.sort();

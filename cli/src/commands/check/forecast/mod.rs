@@ -335,7 +335,7 @@ impl Forecast {
                 self.values
                     .listed
                     .as_ref()
-                    .map_or("", |_| ", with the surge.workloads of --values")
+                    .map_or("", |_| ", with the settings of --values")
             );
         }
         let upgrade = &self.upgrade;

@@ -39,8 +39,9 @@ pub(super) fn apply(unapplied: Unapplied, namespace: &str) -> Result<(ClusterFac
 
 fn build(unapplied: Unapplied, namespace: &str) -> Result<(ClusterFacts, Manifests), String> {
     let mut objects = Objects::new(unapplied, namespace)?;
-    let (autoscalers, claims) = (objects.all()?, objects.all()?);
+    let (autoscalers, mut claims) = (objects.all()?, objects.all()?);
     let workloads = workloads::scale(&mut objects, &autoscalers)?;
+    claims.extend(workloads::assumed_claims(&objects, &workloads));
     let judged = JudgedManifests {
         workloads: workloads.iter().filter(|one| one.replicas > 0).count(),
         left_out: objects.left_out(),

@@ -243,6 +243,25 @@ fn apply_defaults(spec: &mut PodSpec) {
     }
 }
 
+/// The claims of single replicas that have no manifest. They get the usual access mode, which rules out a surge.
+pub(super) fn assumed_claims(objects: &Objects, workloads: &[Workload]) -> Vec<PersistentVolumeClaim> {
+    let mut used = BTreeSet::new();
+    for workload in workloads.iter().filter(|one| one.replicas == 1) {
+        used.extend(claims(&workload.pod(0)));
+    }
+    used.retain(|(namespace, name)| {
+        !objects
+            .by_key
+            .contains_key(&("PersistentVolumeClaim", namespace.clone(), name.clone()))
+    });
+    let assumed = |(namespace, name): (String, String)| {
+        typed(
+            json!({"metadata": {"namespace": namespace, "name": name}, "spec": {"accessModes": ["ReadWriteOnce"]}}),
+        )
+    };
+    used.into_iter().map(assumed).collect()
+}
+
 /// The nodes, and the pods on them. Each replica has its own node, unless its manifests rule that out. One node stays empty.
 pub(super) fn run(
     workloads: &[Workload],

@@ -238,6 +238,7 @@ async fn an_opt_in_passes_unless_a_guard_defeats_it() {
         (vec![recreated(2), one()], "?SurgeSkipped"),
         (vec![opted_in(web(1)), pdb("maxUnavailable", 0)], defeated),
         (vec![opted_in(mounting(1)), claim(), one()], defeated),
+        (vec![opted_in(mounting(1)), one()], defeated),
         (vec![mounting(2), claim()], "Down:AllReplicas"),
         (
             vec![
@@ -646,6 +647,9 @@ async fn values_that_turn_surges_off_and_a_null_in_a_selector_are_not_passed_ove
         ("surge: {workloads: []}", UpgradeOutcome::Unharmed),
         ("surge: {mode: 'off'}", UpgradeOutcome::Blocks),
         ("surge: {mode: off}", UpgradeOutcome::Blocks),
+        ("bridge: {mode: 'off'}", UpgradeOutcome::Blocks),
+        ("bridge: {excludedNamespaces: [default]}", UpgradeOutcome::Blocks),
+        ("bridge: {excludedNamespaces: [other]}", UpgradeOutcome::Unharmed),
     ] {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), text).unwrap();
