@@ -36,7 +36,7 @@ use serde_json::Value;
 use self::api::Objects;
 use self::duplicates::DuplicateChoice;
 use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
-use self::kinds::{KNOWN, KnownKind};
+use self::kinds::{KNOWN, KnownKind, PROTECTING_RESOURCES};
 use self::paths::{dumps_in, is_diagnostic, name_of};
 use self::text::{DumpText, Sink};
 use self::unapplied::{Unapplied, without_nulls};
