@@ -118,12 +118,10 @@ fn key(workload: &WorkloadPrediction) -> Key {
     (workload.namespace.clone(), workload.name.clone())
 }
 
-fn objection(tried: &WorkloadPrediction) -> Option<(Key, (String, String))> {
-    let found = tried
-        .findings
-        .iter()
-        .find(|one| surge_advice::is_objection(one.check))?;
-    Some((key(tried), (found.cause.clone(), found.message.text.clone())))
+fn objection(tried: &WorkloadPrediction) -> Option<(Key, String)> {
+    let mut findings = tried.findings.iter();
+    let why = findings.find_map(|one| surge_advice::objection(one.check, &one.cause, &one.message.text))?;
+    Some((key(tried), why))
 }
 
 fn has(workload: &WorkloadPrediction, check: Check) -> bool {

@@ -111,8 +111,8 @@ pub(super) fn remedy(facts: &ClusterFacts, key: &Key, change: SurgeChange, check
     }
 }
 
-/// By workload, the cause and the message of a finding of its trial that [speaks against](is_objection) its opt-in.
-pub(super) type Objections = BTreeMap<Key, (String, String)>;
+/// By workload, the [`objection`] that its trial has found.
+pub(super) type Objections = BTreeMap<Key, String>;
 
 /// Adds why no opt-in is advised to the message and the cause of a finding that blames the lack of one.
 pub(super) fn explain_refusal(
@@ -123,18 +123,10 @@ pub(super) fn explain_refusal(
     cause: &mut String,
 ) {
     let workload = facts.workloads.get(&key.0, &key.1);
-    let (why, detail) = match (
-        workload.and_then(|one| one.why_no_surge_is_advised(false)),
-        objections.get(key),
-    ) {
-        (Some(why), _) => (why.to_owned(), String::new()),
-        (None, Some((cause, message))) => (format!("with one, {cause}"), format!(" {message}")),
-        (None, None) => (
-            "a simulation does not confirm that it helps".to_owned(),
-            String::new(),
-        ),
-    };
-    *message = format!("{message} No opt-in is proposed, since {why}.{detail}");
+    let known = workload.and_then(|one| one.why_no_surge_is_advised(false));
+    let why = known.or_else(|| objections.get(key).map(String::as_str));
+    let why = why.unwrap_or("a simulation does not confirm that it helps");
+    *message = format!("{message} No opt-in is proposed, since {why}.");
     *cause = format!("{cause}; no opt-in is proposed, since {why}");
 }
 
@@ -147,12 +139,17 @@ pub(super) const fn rules_out_advice(check: Check) -> bool {
     )
 }
 
-/// Whether a finding of this check says why the surge of a trial does harm, or fails.
-pub(super) const fn is_objection(check: Check) -> bool {
-    matches!(
-        check,
-        Check::DataStore | Check::SharedVolume | Check::ReplacementUnschedulable
-    )
+/// Why the surge of a trial does harm or fails, as a clause, if a finding with this check, cause and message says so.
+pub(super) fn objection(check: Check, cause: &str, message: &str) -> Option<String> {
+    match check {
+        Check::DataStore | Check::SharedVolume => Some(format!("with one, {cause}")),
+        // Quote only the obstacle. The rest of the message is about a wait that will not happen.
+        Check::ReplacementUnschedulable => {
+            let (_, obstacle) = message.trim_end_matches('.').split_once(": ")?;
+            Some(format!("an extra pod could not start: {obstacle}"))
+        }
+        _ => None,
+    }
 }
 
 /// Gives the findings of one drain the remedies that a trial with `predict` confirms.
@@ -197,9 +194,10 @@ pub(super) fn for_drain(
     });
     let helped = &having(|one| one.check == Check::Surged) - &harmed;
     let mut objections = Objections::new();
-    for one in after.iter().filter(|one| is_objection(one.check)) {
-        let words = |key| (key, (one.cause.clone(), one.message.clone()));
-        objections.extend(workloads(one).into_iter().map(words));
+    for one in &after {
+        if let Some(why) = objection(one.check, &one.cause, &one.message) {
+            objections.extend(workloads(one).into_iter().map(|key| (key, why.clone())));
+        }
     }
     for finding in findings {
         let keys = workloads(finding);
