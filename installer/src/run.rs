@@ -11,7 +11,7 @@ use kube::runtime::events::{Event, EventType, Recorder};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::args::RunFlags;
+use crate::args::{Mode, RunFlags};
 use crate::certificates::Rotation;
 use crate::health::Health;
 use crate::host::{self, Host};
@@ -92,7 +92,8 @@ async fn reconcile_for_ever(
         let now = SystemClock.now();
         let mut outcomes = join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await;
         if flags.bridge {
-            outcomes.push(webhook_paths::reconcile(host).await);
+            let issues_certificates = !matches!(flags.certificates, Mode::External);
+            outcomes.push(webhook_paths::reconcile(host, issues_certificates).await);
         }
         let warning = stand_in.load_certificate().await.err();
         let can_stand_in = stand_in.can_serve();

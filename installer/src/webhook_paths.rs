@@ -12,10 +12,10 @@ use crate::host::Host;
 use crate::registered::Webhooks;
 use crate::{Error, registered};
 
-/// Adds the paths that are missing from configurations that already have their `caBundle`.
-pub(crate) async fn reconcile(host: &Host) -> Result<(), Error> {
+/// Adds the missing paths. If the installer issues the certificates, a configuration without a `caBundle` gets its path with that.
+pub(crate) async fn reconcile(host: &Host, issues_certificates: bool) -> Result<(), Error> {
     for configuration in registered::own_webhooks(host).await? {
-        if !configuration.ca_bundle().is_empty() {
+        if !(issues_certificates && configuration.ca_bundle().is_empty()) {
             write(host, &configuration, None).await?;
         }
     }
