@@ -1,6 +1,6 @@
 //! Terminal output: detects the size and colour support of standard output, and wraps, cuts and sanitizes text.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 
 pub use drydock_drain::shell::quoted;
 use terminal_size::{Height, Width, terminal_size_of};
@@ -97,13 +97,10 @@ impl Terminal {
 
 /// Writes lines for people to standard error. Control characters are replaced, but newlines are kept, so pass text from the
 /// cluster through [`printable`] first.
-#[expect(
-    clippy::print_stderr,
-    reason = "this is the one place that does it for commands"
-)]
 pub fn note(text: &str) {
     for line in text.split('\n') {
-        eprintln!("{}", printable(line));
+        // A closed pipe, as with `2>&1 | head`, must not stop a command halfway. `eprintln!` would panic.
+        drop(writeln!(std::io::stderr(), "{}", printable(line)));
     }
 }
 
