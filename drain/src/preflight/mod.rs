@@ -2,84 +2,45 @@
 //!
 //! [`predict`] goes through the drain plan (the order in which pods are evicted) with the controller's rules, over a model of the
 //! scheduler and the PDBs. [`check`] does that for each node in turn, with Drydock and without.
+//!
+//! A folder imports only from the folders that follow it in this table, and from [`finding`] and [`doubt`].
+//!
+//! | folder | contains |
+//! | --- | --- |
+//! | [`check`] | an upgrade: the drain of each node, and what its findings mean under each upgrader |
+//! | [`simulation`] | one drain: its steps, the scheduler, and the findings about each evicted pod |
+//! | [`cluster`] | the cluster before any drain: PDBs, hooks, interceptors, admission |
+//! | [`capacity`] | the nodes, their free resources, and which of them a pod can tell apart |
+//! | [`input`] | the objects and settings that the caller passes, in compact forms |
 
-mod accepted;
-mod activity;
-mod admission;
-mod applications;
-mod assumptions;
-mod availability;
-mod blocked;
-mod budget_advice;
 mod capacity;
 pub mod check;
 mod cluster;
-mod counted;
-mod defaults;
-mod disruptions;
 mod doubt;
-mod doubts;
-mod effects;
-mod endpoints;
-mod facts;
-mod group_census;
-mod groups;
-mod hooks;
-mod index;
-mod interception;
-mod late_surges;
-mod losses;
-mod lost_pods;
-mod memo;
-mod neighbors;
-mod node_equivalence;
-mod node_groups;
-mod node_view;
-mod nodes;
-mod opt_in;
-mod outcome;
-mod parsed_pod;
-mod pinned;
-mod pod_security;
-mod pod_summary;
-mod pools;
-mod protected;
-mod report;
-mod requests;
-mod resized;
-mod resources;
-mod scheduler;
-mod scope;
-mod serving;
-mod shared_claims;
+mod finding;
+mod input;
 mod simulation;
-mod stateful_sets;
-mod surge_advice;
-mod surge_outcome;
-mod termination;
-mod upgrade;
-mod upgrader;
-mod walk;
-mod webhooks;
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-pub use self::activity::{InterceptorActivity, interceptor_activity};
-pub use self::admission::full_quota;
-pub use self::blocked::blocked_nodes;
+use self::check::resized;
 use self::cluster::IndexedCluster;
+pub use self::cluster::activity::{InterceptorActivity, interceptor_activity};
+pub use self::cluster::admission::full_quota;
+pub use self::cluster::interception::InterceptorIndex;
 pub use self::doubt::Doubt;
-pub use self::facts::{ClusterFacts, UnreadKind, Webhook};
-pub use self::index::SelectorIndex;
-pub use self::interception::InterceptorIndex;
-pub use self::parsed_pod::ParsedPod;
-pub use self::pod_summary::{PackedPod, PodPacker, PodSummary};
-pub use self::protected::{ProtectedPod, protected_pods};
-use self::report::FindingCollector;
-pub use self::report::{Finding, Severity, SurgeChange};
-use self::scope::{SchedulingOrder, SimulatedDrain};
+use self::finding::FindingCollector;
+pub use self::finding::{Finding, Severity, SurgeChange};
+pub use self::input::facts::{ClusterFacts, UnreadKind, Webhook};
+pub use self::input::index::SelectorIndex;
+pub use self::input::parsed_pod::ParsedPod;
+pub use self::input::pod_summary::{PackedPod, PodPacker, PodSummary};
+use self::input::scope::{SchedulingOrder, SimulatedDrain};
+pub use self::simulation::blocked::blocked_nodes;
+pub use self::simulation::protected::{ProtectedPod, protected_pods};
+use self::simulation::{nodes, surge_advice, walk};
 pub use crate::checks::Check;
 use crate::plan::DrainRules;
 use crate::pod_fields;

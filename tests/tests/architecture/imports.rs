@@ -39,7 +39,11 @@ impl Crate {
         let mut arrows = Arrows::new();
         for (module, code) in &self.0 {
             let imports = arrows.entry(module.clone()).or_default();
-            for path in paths(&without_re_exports(code)) {
+            // A module that re-exports what its own children declare does not depend on them.
+            let from_others = re_exports(code)
+                .into_iter()
+                .filter(|export| !absolute(module, export).starts_with(module));
+            for path in paths(&without_re_exports(code)).into_iter().chain(from_others) {
                 let target = self.declared_in(&absolute(module, &path));
                 if target != *module {
                     imports.insert(target);
@@ -425,7 +429,7 @@ mod tests {
                 "d.rs",
                 "/* crate::no */ use crate::a::B; fn f<'a>(c: char) { c == '{'; }",
             ),
-            ("e.rs", ""),
+            ("e.rs", "pub use crate::d::Y;"),
             ("fixtures.rs", "use crate::a;"),
             ("no.rs", ""),
         ]);
@@ -437,14 +441,17 @@ mod tests {
                     .map(move |to| format!("{} {}", from.join("/"), to.join("/")))
             })
             .collect();
-        assert_eq!(printed, ["a/b a", "a/b a/c", "a/b d", "a/c d", "a/c e", "d a/b"]);
+        assert_eq!(
+            printed,
+            ["a/b a", "a/b a/c", "a/b d", "a/c d", "a/c e", "d a/b", "e d"]
+        );
         let children = between_children(&arrows, &[]);
         assert_eq!(children["a"], ["d", "e"].map(str::to_owned).into());
         assert_eq!(children["d"], ["a".to_owned()].into());
         let circle: Vec<_> = circles(&children);
         assert_eq!(
             circle,
-            [("a", "d"), ("d", "a")].map(|(a, b)| (a.to_owned(), b.to_owned()))
+            [("a", "d"), ("a", "e"), ("d", "a"), ("e", "d")].map(|(a, b)| (a.to_owned(), b.to_owned()))
         );
         assert!(circles(&between_files(&arrows, &["a"])).is_empty());
     }

@@ -13,7 +13,8 @@ use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
-use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict, propose_opt_ins};
+use drydock_drain::preflight::check::opt_in;
+use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
 use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::surge::{SurgeMode, WorkloadList};
@@ -234,7 +235,7 @@ fn of_manifests(
         ..UpgradeScenario::default()
     };
     let mut upgrade = predict(&facts, &scenario, clock.now());
-    propose_opt_ins(&mut facts, &scenario, clock.now(), &mut upgrade);
+    opt_in::propose(&mut facts, &scenario, clock.now(), &mut upgrade);
     Ok(manifests.forecast(upgrade, listed))
 }
 
@@ -358,7 +359,7 @@ async fn forecast(
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let now = session.cluster_time(clock);
     let mut upgrade = predict(&facts, &scope.scenario, now);
-    propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
+    opt_in::propose(&mut facts, &scope.scenario, now, &mut upgrade);
     crate::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
     crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
     read.unread().add_doubts(upgrade.doubts.iter().copied());

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::dice::Dice;
 use super::{scene, typed};
 use crate::hooks::group::{GroupInput, HookGroup, HookGroupMember, MemberHealth};
-use crate::preflight::admission::NamespaceLimits;
-use crate::preflight::group_census::GroupCensus;
-use crate::preflight::index::{PodLabelIndex, SelectorIndex};
+use crate::preflight::cluster::admission::NamespaceLimits;
+use crate::preflight::cluster::group_census::GroupCensus;
+use crate::preflight::input::index::{PodLabelIndex, SelectorIndex};
 use crate::preflight::{Check, PodPacker, PodSummary};
 
 const WORDS: [&str; 3] = ["a", "b", "c"];

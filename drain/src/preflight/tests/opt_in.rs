@@ -4,9 +4,8 @@ use serde_json::json;
 
 use super::check::upgraded;
 use super::{NOW, Scene, anti_affinity};
-use crate::preflight::check::{
-    BridgeSettings, UpgradeOutcome, UpgradePrediction, UpgradeScenario, predict, propose_opt_ins,
-};
+use crate::preflight::check::opt_in::propose;
+use crate::preflight::check::{BridgeSettings, UpgradeOutcome, UpgradePrediction, UpgradeScenario, predict};
 use crate::surge::{SURGE_ANNOTATION, SurgeOptIn};
 
 const ANNOTATIONS: &str = "deployment.metadata.annotations";
@@ -19,7 +18,7 @@ pub(super) fn proposal(scene: &Scene, scenario: &UpgradeScenario) -> UpgradePred
     let (mut facts, now) = (scene.facts(), NOW.parse().unwrap());
     let before = predict(&facts, scenario, now);
     let mut proposal = before.clone();
-    propose_opt_ins(&mut facts, scenario, now, &mut proposal);
+    propose(&mut facts, scenario, now, &mut proposal);
     assert_eq!(predict(&facts, scenario, now), before, "the facts have changed");
     proposal
 }
