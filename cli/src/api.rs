@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use drydock_analysis::trim;
 use drydock_connect::Target;
 use drydock_connect::objects::{self, Api, Unreadable};
-use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::codec::FieldValidation;
 use drydock_machinery::patch::merge;

@@ -1,7 +1,7 @@
 //! Says in a few words where a pod's eviction stands. `explain`, `status` and the web page all take those words from here.
 
+use drydock_analysis::explain::{Explanation, InterceptorProgress, PodEvictionState, is_accepted};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICTION};
-use drydock_drain::explain::{Explanation, InterceptorProgress, PodEvictionState, is_accepted};
 use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
 use drydock_drain::phrases;
 use serde::ser::{Serialize, SerializeStruct as _, Serializer};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use drydock_drain::preflight::{Doubt, UnreadKind};
+use drydock_analysis::preflight::{Doubt, UnreadKind};
 use serde::{Serialize, Serializer};
 
 /// What could not be read. PDBs, nodes and pods have variants of their own, since a report's verdict depends on them.

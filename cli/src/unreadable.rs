@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_connect::objects::Unreadable;
-use drydock_drain::pod_fields::workload_of;
-use drydock_drain::preflight::check::{
+use drydock_analysis::preflight::check::{
     DrainerKind, EffectMessage, UpgradeEffect, UpgradeOutcome, UpgradePrediction, WorkloadPrediction,
 };
-use drydock_drain::preflight::{Check, ClusterFacts, PodSummary};
+use drydock_analysis::preflight::{Check, ClusterFacts, PodSummary};
+use drydock_connect::objects::Unreadable;
+use drydock_drain::pod_fields::workload_of;
 
 use crate::unread::{UnreadResource, UnreadResources};
 

@@ -59,7 +59,7 @@ impl Agent {
 }
 
 /// The namespace and name of the pod that has announced itself as the node's agent.
-pub(crate) fn announced_pod(node: &Node) -> Option<(&str, &str)> {
+pub fn announced_pod(node: &Node) -> Option<(&str, &str)> {
     node.metadata
         .annotations
         .as_ref()?
@@ -99,7 +99,7 @@ pub fn stops<'a>(pod: &Pod, node: Option<&Node>, others: impl IntoIterator<Item 
 }
 
 /// Like `stops`, but `is_ready(namespace, name)` says whether a pod on the node is ready.
-pub(crate) fn stops_if(pod: &Pod, node: Option<&Node>, is_ready: impl FnOnce(&str, &str) -> bool) -> bool {
+pub fn stops_if(pod: &Pod, node: Option<&Node>, is_ready: impl FnOnce(&str, &str) -> bool) -> bool {
     node.filter(|_| pods::is_static(&pod.metadata))
         .and_then(|node| Agent::of(node, is_ready))
         .is_some_and(|agent| agent.stops(pod_fields::namespace(pod), pod_fields::name(pod)))

@@ -13,10 +13,6 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::names::truncated;
 
-/// The advice for a PDB whose status Kubernetes cannot compute. A PDB that [an operator manages](crate::operators::of_budget) may
-/// get other advice.
-pub(crate) const NOT_COMPUTABLE_REMEDY: &str = "Give it an integer minAvailable, or a selector that matches only pods whose controller has a scale subresource.";
-
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PdbVerdict {

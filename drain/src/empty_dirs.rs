@@ -72,7 +72,7 @@ pub fn likely_content(pod: &Pod) -> Option<VolumeContent> {
 }
 
 /// The value of [`DISPOSABLE_VOLUMES`] that keeps the pod's present entries, and adds its undeclared volumes.
-pub(crate) fn complete_declaration(pod: &Pod) -> String {
+pub fn complete_declaration(pod: &Pod) -> String {
     let undeclared = EmptyDirs::of(pod).undeclared;
     // Leave out entries that name no volume: they are free text, which must not get into a command.
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
@@ -98,7 +98,7 @@ fn unlisted(pod: &Pod) -> BTreeMap<&str, VolumeContent> {
 }
 
 /// The names of all emptyDir volumes of the pod.
-pub(crate) fn names(pod: &Pod) -> impl Iterator<Item = &str> {
+pub fn names(pod: &Pod) -> impl Iterator<Item = &str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let empty_dirs = volumes.filter(|volume| volume.empty_dir.is_some());
     empty_dirs.map(|volume| volume.name.as_str())

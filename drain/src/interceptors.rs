@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::{EvictionHook, hook_name};
 use drydock_client::evictioninterceptor::EvictionInterceptor;
-use drydock_client::evictionrequest::DEFAULT_HEARTBEAT_DEADLINE_SECONDS;
+use drydock_client::evictionrequest::{
+    BLOCKED, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EvictionRequestStatus, IMPERATIVE_EVICTION,
+};
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 use drydock_machinery::interceptors::{Declarations, resolve};
@@ -196,13 +198,13 @@ impl CompiledRule<'_> {
 
 /// The EvictionInterceptors of a cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Rules<'a> {
+pub struct Rules<'a> {
     all: Vec<CompiledRule<'a>>,
     by_interceptor: HashMap<&'a str, Vec<&'a EvictionInterceptor>>,
 }
 
 impl<'a> Rules<'a> {
-    pub(crate) fn new(objects: &'a [EvictionInterceptor]) -> Self {
+    pub fn new(objects: &'a [EvictionInterceptor]) -> Self {
         let mut rules = Self::default();
         for object in objects {
             let named = rules.by_interceptor.entry(&object.spec.interceptor_name);
@@ -217,7 +219,7 @@ impl<'a> Rules<'a> {
     }
 
     /// For each rule, a selector of the pods that it can concern. A rule with an invalid selector concerns all.
-    pub(crate) fn pod_selectors(&self) -> impl Iterator<Item = &'a LabelSelector> {
+    pub fn pod_selectors(&self) -> impl Iterator<Item = &'a LabelSelector> {
         self.all.iter().map(|rule| {
             let own = rule.object.spec.pod_selector.as_ref();
             own.filter(|_| rule.selectors.is_ok()).unwrap_or(&EVERY_POD)
@@ -249,7 +251,7 @@ impl<'a> Rules<'a> {
 /// The interceptors that the pod's request will have, in order. `candidates` are the positions of the `rules` that can concern the
 /// pod, and `hooks` include those of its namespace that select it. `built_in` lists the built-in interceptors that apply although
 /// the pod does not name them.
-pub(crate) fn of_pod(
+pub fn of_pod(
     pod: &Value,
     (rules, candidates): (&Rules<'_>, &[usize]),
     hooks: &[&EvictionHook],
@@ -313,6 +315,20 @@ pub(crate) fn of_pod(
         excess: resolved.excess,
         unknown_rule,
     }
+}
+
+/// Whether the controller has postponed the eviction, as for a pod that has taken on new work since its hook completed.
+///
+/// Ignore the result for a terminating pod. This function reads a status message, and that message remains after the eviction.
+#[must_use]
+pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
+    let mut reports = status.interceptors.iter();
+    !status.is_condition_true(BLOCKED)
+        && reports.any(|report| {
+            report.name == IMPERATIVE_EVICTION
+                && status.active_interceptors.contains(&report.name)
+                && !report.message.is_empty()
+        })
 }
 
 #[cfg(test)]

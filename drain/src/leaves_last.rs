@@ -196,7 +196,7 @@ pub fn node_criteria<'a>(template: &'a PodSpec, volumes: &[(&str, &'a NodeSelect
     criteria
 }
 
-pub(crate) fn affinity_terms(template: &PodSpec) -> impl Iterator<Item = &PodAffinityTerm> {
+pub fn affinity_terms(template: &PodSpec) -> impl Iterator<Item = &PodAffinityTerm> {
     let rules = template.affinity.iter().flat_map(|all| &all.pod_affinity);
     rules
         .flat_map(|one| &one.required_during_scheduling_ignored_during_execution)

@@ -1,15 +1,13 @@
 //! The rules of a drain as pure functions. The controller and the kubectl plugin share them, so the plugin predicts what the
-//! controller does.
+//! controller does. The predictions themselves are in `drydock_analysis`.
 //!
 //! # Pods and workloads
 //!
 //! - [`pods`], [`pod_fields`], [`role`]: the classes of pods that a drain treats differently, their fields, and whether a pod is a
 //!   replica of a service or runs to completion.
-//! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
+//! - `owner`, [`operators`]: the kinds that own ReplicaSets, and operators that manage a pod.
 //! - [`services`]: which Services are down without a ready endpoint.
 //! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
-//! - `readiness`: whether an unready pod will recover by itself.
-//! - `resize`: pods that were resized in place, and the size of their template.
 //! - [`busy`], [`work`], [`wait_hooks`]: pods that ask to finish their work before they are evicted.
 //! - [`empty_dirs`]: which emptyDir volumes a drain may destroy.
 //! - [`local_data`]: guesses, for warnings, at data on the node that an eviction would lose.
@@ -54,31 +52,25 @@
 //! - [`rollout`]: a NodeRollout's nodes, their order, and the checks that must pass before the next node starts.
 //! - [`agent`], [`reboots`]: the static pods that the node agent stops, and what it reports about reboots.
 //!
-//! # Predictions, diagnoses and reports
+//! # Reports and diagnoses
 //!
-//! - [`preflight`], [`checks`]: the simulation behind the commands `preflight` and `check`, and the names of its findings.
-//! - [`explain`]: why a pod has not been evicted yet.
 //! - [`history`]: the record of what drains did to workloads, for the command `report`.
-//! - [`long_waits`], [`missing_nodes`]: warnings about rollouts and maintenances.
 //! - [`hints`]: advice for when Drydock itself blocks a drain.
-//! - [`rehearsal`], [`self_test`], [`stand_in`]: testing a surge with dry runs, the self-test of our eviction webhook, and
-//!   recognizing the stand-in that answers for drydock-apiserver while it is down.
+//! - [`self_test`], [`stand_in`]: the self-test of our eviction webhook, and recognizing the stand-in that answers for
+//!   drydock-apiserver while it is down.
 //!
 //! # Helpers
 //!
 //! - [`phrases`]: the words that Drydock reads back from its own messages, such as how an interceptor ended.
 //! - [`names`], [`plain_names`], [`times`], [`shell`]: names, times and shell commands in messages.
-//! - [`trim`], [`packed`]: reducing the memory of the objects that the plugin lists.
 
 pub mod agent;
 pub mod anti_affinity;
 pub mod balance;
 pub mod budgets;
 pub mod busy;
-pub mod checks;
 pub mod cordoned_label;
 pub mod empty_dirs;
-pub mod explain;
 pub mod groups;
 pub mod hints;
 pub mod history;
@@ -88,9 +80,7 @@ pub mod karpenter;
 pub mod leaves_last;
 pub mod load_balancers;
 pub mod local_data;
-pub mod long_waits;
 pub mod maintenance_nodes;
-pub mod missing_nodes;
 pub mod names;
 pub mod node_conditions;
 pub mod node_criteria;
@@ -98,10 +88,9 @@ pub mod node_drain;
 pub mod node_record;
 pub mod node_release;
 pub mod nodes;
-mod operators;
+pub mod operators;
 pub mod own_pods;
 mod owner;
-pub mod packed;
 pub mod phrases;
 pub mod placement;
 pub mod plain_names;
@@ -109,12 +98,8 @@ pub mod plan;
 pub mod pod_fields;
 pub mod pods;
 pub mod preemption;
-pub mod preflight;
-mod readiness;
 pub mod reboots;
-pub mod rehearsal;
 pub mod request_labels;
-mod resize;
 pub mod returned_nodes;
 pub mod returned_pods;
 pub mod role;
@@ -131,8 +116,6 @@ pub mod taints;
 pub mod temporary_requests;
 pub mod time_limit;
 pub mod times;
-pub mod trim;
 pub mod wait_hooks;
 pub mod webhooks;
 pub mod work;
-pub mod workloads;

@@ -77,7 +77,7 @@ pub enum VolumeContent {
 }
 
 /// The likely content of a volume that is mounted writable at this path. `None` unless it is an emptyDir.
-pub(crate) fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
+pub fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
     let medium = volume.empty_dir.as_ref()?.medium.as_deref();
     let is_memory = medium.is_some_and(|medium| medium == "Memory" || medium.starts_with("HugePages"));
     let (is_cache_by_name, is_cache_by_path) =
@@ -129,7 +129,7 @@ pub(crate) fn can_have_data(source: &HostPathVolumeSource) -> bool {
 }
 
 /// The first hostPath that the pod mounts writable and that can hold its data.
-pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
+pub fn written_host_path(pod: &Pod) -> Option<&str> {
     let mut sources = writable_mounts(pod).filter_map(|(volume, _)| volume.host_path.as_ref());
     sources
         .find(|source| can_have_data(source))
@@ -137,7 +137,7 @@ pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
 }
 
 /// The names of the PVCs that the pod's containers and sidecars mount writable.
-pub(crate) fn written_claims(pod: &Pod) -> impl Iterator<Item = &str> {
+pub fn written_claims(pod: &Pod) -> impl Iterator<Item = &str> {
     let sources = writable_mounts(pod).filter_map(|(volume, _)| volume.persistent_volume_claim.as_ref());
     sources
         .filter(|source| source.read_only != Some(true))

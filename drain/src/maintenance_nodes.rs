@@ -15,7 +15,7 @@ use crate::agent::NODE_UID_ANNOTATION;
 use crate::nodes::NodeSelection;
 
 /// The hostname label. Its value is often the node's name, but need not be.
-pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
+pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The compiled node selector of a maintenance.
 #[derive(Debug, Clone, Default)]

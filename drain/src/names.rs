@@ -18,7 +18,7 @@ pub fn truncated(name: &str) -> Cow<'_, str> {
 }
 
 /// The name with `?` for spaces and special characters, so that a crafted name cannot pose as a sentence of Drydock's advice.
-pub(crate) fn sanitized(name: &str) -> String {
+pub fn sanitized(name: &str) -> String {
     truncated(name).replace(
         |one: char| !one.is_ascii_alphanumeric() && !"-.".contains(one),
         "?",

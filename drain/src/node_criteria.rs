@@ -20,10 +20,7 @@ pub struct NodeCriteria<'a> {
 
 impl<'a> NodeCriteria<'a> {
     /// The criteria of a node selector and a required node affinity.
-    pub(crate) fn new(
-        selector: Option<&'a BTreeMap<String, String>>,
-        affinity: Option<&'a NodeAffinity>,
-    ) -> Self {
+    pub fn new(selector: Option<&'a BTreeMap<String, String>>, affinity: Option<&'a NodeAffinity>) -> Self {
         let labels = selector.into_iter().flatten();
         let mut criteria = Self {
             labels: labels
@@ -41,17 +38,17 @@ impl<'a> NodeCriteria<'a> {
 
     /// The label keys that the rules read, each with whether it [is compared](Self::compares). Callers group the nodes by these
     /// labels, so pods with the same keys can share one grouping.
-    pub(crate) fn keys(&self) -> Vec<(String, bool)> {
+    pub fn keys(&self) -> Vec<(String, bool)> {
         let keys = self.labels.keys();
         keys.map(|key| ((*key).to_owned(), self.compares(key))).collect()
     }
 
     /// Whether a rule compares this label with `Gt` or `Lt`.
-    pub(crate) fn compares(&self, key: &str) -> bool {
+    pub fn compares(&self, key: &str) -> bool {
         self.compared.contains(key)
     }
 
-    pub(crate) fn add_selector(&mut self, selector: &'a NodeSelector) {
+    pub fn add_selector(&mut self, selector: &'a NodeSelector) {
         for term in &selector.node_selector_terms {
             for label in term.match_expressions.iter().flatten() {
                 let values = label.values.iter().flatten().map(String::as_str);
@@ -69,7 +66,7 @@ impl<'a> NodeCriteria<'a> {
         }
     }
 
-    pub(crate) fn add_topology_key(&mut self, key: &'a str) {
+    pub fn add_topology_key(&mut self, key: &'a str) {
         self.labels.entry(key).or_default();
     }
 }

@@ -54,7 +54,7 @@ impl ReplicaSetOwner {
     }
 
     /// The [`Self::hash_label`] of each kind.
-    pub(crate) fn hash_labels() -> impl Iterator<Item = &'static str> {
+    pub fn hash_labels() -> impl Iterator<Item = &'static str> {
         Self::ALL.into_iter().map(Self::hash_label)
     }
 
@@ -86,7 +86,7 @@ impl ReplicaSetOwner {
         }
     }
 
-    pub(crate) const fn kind(self) -> &'static str {
+    pub const fn kind(self) -> &'static str {
         match self {
             Self::Deployment => "Deployment",
             Self::Rollout => "Rollout",

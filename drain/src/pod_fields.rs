@@ -69,7 +69,7 @@ pub fn label<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
 }
 
 /// The ports of a pod's containers. Sidecars count, and other init containers do not.
-pub(crate) fn ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
+pub fn ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
     let init_containers = spec.init_containers.iter().flatten();
     let sidecars = init_containers.filter(|one| one.restart_policy.as_deref() == Some("Always"));
     sidecars
@@ -79,7 +79,7 @@ pub(crate) fn ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
 
 /// The number and the protocol of each host port that a pod with this spec occupies. See `GetHostPorts` in
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/util/utils.go>.
-pub(crate) fn host_ports(spec: &PodSpec) -> impl Iterator<Item = (i32, &str)> {
+pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = (i32, &str)> {
     ports(spec).filter_map(|port| {
         // With hostNetwork, every container port becomes a host port when the pod is created.
         let number = if spec.host_network == Some(true) {
@@ -91,7 +91,7 @@ pub(crate) fn host_ports(spec: &PodSpec) -> impl Iterator<Item = (i32, &str)> {
     })
 }
 
-pub(crate) fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
+pub fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status
         .as_ref()?
         .conditions
@@ -114,7 +114,7 @@ pub fn is_terminal(pod: &Pod) -> bool {
 }
 
 /// The message of the pod's `PodScheduled` condition if that is False, as when the scheduler found no node.
-pub(crate) fn unschedulable(pod: &Pod) -> Option<&str> {
+pub fn unschedulable(pod: &Pod) -> Option<&str> {
     let condition = condition(pod, "PodScheduled").filter(|one| one.status == "False")?;
     Some(condition.message.as_deref().unwrap_or_default())
 }
@@ -134,7 +134,7 @@ pub fn workload_of(pod: &ObjectMeta) -> Option<String> {
 
 /// Why the pod's replacement can land on a cordoned node, if it can. `None` for DaemonSet pods, static pods, and pods without a
 /// controller.
-pub(crate) fn cordon_bypass(pod: &Pod) -> Option<CordonBypass> {
+pub fn cordon_bypass(pod: &Pod) -> Option<CordonBypass> {
     // Tell from `managedFields` whether the pod template sets `nodeName`. The scheduler's binding records no field manager for
     // that field, so if kube-controller-manager owns it, it came from the template. See `BindingREST` in
     // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/storage.go>.

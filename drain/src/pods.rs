@@ -37,19 +37,12 @@ pub const DETACHED_KEY: &str = "evictionrequest.coordination.k8s.io/surged";
 pub const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
 /// How long after the end of its grace period a pod counts as stuck terminating.
 pub const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(30);
-pub(crate) static EVERY_POD: LabelSelector = LabelSelector {
+pub static EVERY_POD: LabelSelector = LabelSelector {
     match_expressions: None,
     match_labels: None,
 };
 
-/// Whether a deleted pod should be gone by now.
-pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {
-    let end = pod.metadata.deletion_timestamp.as_ref();
-    let overdue = end.and_then(|end| Duration::try_from(now.duration_since(end.0)).ok());
-    overdue.is_some_and(|overdue| overdue > STUCK_TERMINATING_AFTER)
-}
-
-pub(crate) static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
+pub static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
 /// The properties of a pod that a NodeMaintenance's [drain rules](crate::plan::DrainRules) read.
 #[derive(Debug, Clone, Copy)]

@@ -4,7 +4,6 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::owner::ReplicaSetOwner;
-use crate::pod_fields;
 use crate::pods::controller;
 use crate::surge::has_detachment_metadata;
 
@@ -17,24 +16,12 @@ pub fn is_worker_of_workload(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| ReplicaSetOwner::of(owner).is_some()) && !has_detachment_metadata(pod)
 }
 
-/// The namespace and the name (such as `deployment/web`) of the Deployment or Argo Rollout that controls this workload, or this
-/// pod [as a worker](is_worker_of_workload). Such a controller is a *coordinator*.
-pub(crate) fn coordinator_of(object: &ObjectMeta) -> Option<(&str, String)> {
-    if !is_worker_of_workload(object) {
-        return None;
-    }
-    Some((
-        object.namespace.as_deref().unwrap_or_default(),
-        pod_fields::workload_of(object)?,
-    ))
-}
-
 /// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service.
 ///
 /// `can_finish` says whether the pod's restart policy [lets it finish](crate::busy::can_finish). That alone does not make a task,
 /// because some operators give such a policy to servers. `serves` says whether anything, such as a Service that selects the pod,
 /// shows that the pod is a server.
-pub(crate) fn is_task(pod: &ObjectMeta, can_finish: bool, serves: impl FnOnce() -> bool) -> bool {
+pub fn is_task(pod: &ObjectMeta, can_finish: bool, serves: impl FnOnce() -> bool) -> bool {
     controller(pod).is_some_and(|owner| owner.kind == "Job")
         || is_worker_of_workload(pod)
         || (can_finish && !serves())

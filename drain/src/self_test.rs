@@ -2,6 +2,7 @@
 //! controller puts on its Lease while its own probes fail or have no result.
 
 use std::fmt;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -12,8 +13,11 @@ use serde_json::{Value, json};
 use crate::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD};
 use crate::names::sanitized;
 use crate::phrases::BRIDGE_PROBE_REPLY;
-use crate::rehearsal::NO_UID;
 
+/// A UID that no object has, for dry runs.
+pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
+/// How long the controller waits for a write of an EvictionRequest.
+pub const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
 /// The annotation of the controllers' Lease. Its value is a [`BridgeFailure`] in JSON.
 pub const FAILURE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-unreachable";
 /// The annotation of the controllers' Lease whose value is a [`BridgeUntested`] in JSON.

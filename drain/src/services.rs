@@ -74,7 +74,7 @@ fn port_key(name: &str, protocol: Option<&str>) -> String {
 }
 
 /// The Service's target ports. Each has its own endpoints: the selected pods that have it among their [`served_ports`].
-pub(crate) fn target_ports(service: &Service) -> BTreeSet<String> {
+pub fn target_ports(service: &Service) -> BTreeSet<String> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     let mut keys: BTreeSet<_> = ports
         .map(|port| match &port.target_port {
@@ -87,7 +87,7 @@ pub(crate) fn target_ports(service: &Service) -> BTreeSet<String> {
 }
 
 /// The [`target_ports`] for which the pod can be an endpoint.
-pub(crate) fn served_ports(pod: &Pod) -> BTreeSet<String> {
+pub fn served_ports(pod: &Pod) -> BTreeSet<String> {
     let ports = pod.spec.iter().flat_map(pod_fields::ports);
     let named = ports.filter_map(|port| Some(port_key(port.name.as_deref()?, port.protocol.as_deref())));
     named.chain([ANY_NUMBER.to_owned()]).collect()
@@ -134,14 +134,14 @@ pub fn counted_for<'s, 'p>(
 }
 
 /// The labels that say which pod this is. Only for those does [`counted_for`] look at the siblings.
-pub(crate) fn naming_labels(pod: LabeledPod<'_>) -> impl Iterator<Item = (&String, &String)> {
+pub fn naming_labels(pod: LabeledPod<'_>) -> impl Iterator<Item = (&String, &String)> {
     pod.labels
         .iter()
         .filter(move |(_, value)| has_words(pod.name, value))
 }
 
 /// How many Services select the pod by this label; 0 unless the label says which pod this is.
-pub(crate) fn own_services<'s, 'p>(
+pub fn own_services<'s, 'p>(
     pod: LabeledPod<'p>,
     key: &str,
     selecting: impl Fn(LabeledPod<'p>) -> Vec<&'s CountedService>,

@@ -30,7 +30,7 @@ pub fn words(command: &str) -> impl Iterator<Item = &str> {
 
 /// Whether a report prints the name unchanged. If the report truncated or sanitized the name, a command that contains it would
 /// refer to another object.
-pub(crate) fn can_print(name: &str) -> bool {
+pub fn can_print(name: &str) -> bool {
     let is_kept = |character: char| matches!(character, ' '..='~') || character.is_alphanumeric();
     name.len() <= MAX_NAME_BYTES && name.chars().all(is_kept)
 }
@@ -43,7 +43,7 @@ pub fn job_log(namespace: &str, job: &str) -> String {
 
 /// kubectl's arguments for an object. A PDB can have a name such as `--all`, so a name that looks like a flag is written as
 /// `KIND/NAME`.
-pub(crate) fn object(kind: &str, name: &str, namespace: &str) -> String {
+pub fn object(kind: &str, name: &str, namespace: &str) -> String {
     let separator = if name.starts_with('-') { '/' } else { ' ' };
     format!("{kind}{separator}{} -n {}", quoted(name), quoted(namespace))
 }

@@ -39,7 +39,7 @@ pub fn profile<'a>(
 }
 
 /// Like `profile`, for a pod whose fields were trimmed. `object` returns the full pod.
-pub(crate) fn profile_with<'a, 'h>(
+pub fn profile_with<'a, 'h>(
     pod: &'a Pod,
     object: impl Fn() -> Value,
     hooks: impl IntoIterator<Item = &'h EvictionHook>,
@@ -53,7 +53,7 @@ pub(crate) fn profile_with<'a, 'h>(
 }
 
 /// Whether a `wait` hook among `hooks` applies to the pod. `object` returns the full pod.
-pub(crate) fn any_applies<'h>(
+pub fn any_applies<'h>(
     pod: &Pod,
     object: impl Fn() -> Value,
     hooks: impl IntoIterator<Item = &'h EvictionHook>,

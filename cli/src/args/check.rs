@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use drydock_drain::preflight::check::{Ignore, UpgradeOutcome};
+use drydock_analysis::preflight::check::{Ignore, UpgradeOutcome};
 
 use super::flags::{Format, check_format};
 use crate::bool_flag::BoolFlag as _;

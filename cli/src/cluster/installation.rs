@@ -1,9 +1,9 @@
 //! Finds Drydock in the cluster, and reads the state of its controller and of the bridge (our eviction webhook). It uses only
 //! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
+use drydock_analysis::preflight::ClusterFacts;
 use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting};
 use drydock_drain::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
-use drydock_drain::preflight::ClusterFacts;
 use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_drain::{pod_fields, stand_in};

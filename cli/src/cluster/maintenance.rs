@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drydock_analysis::explain::why_not_cancelable;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
-use drydock_drain::explain::why_not_cancelable;
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::{plain_names, pod_fields};
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use drydock_analysis::trim;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
 use drydock_drain::hooks::ExpressionBudget;
 use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::pods::PodProfile;
-use drydock_drain::{pod_fields, trim, wait_hooks};
+use drydock_drain::{pod_fields, wait_hooks};
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Node, Pod};

@@ -7,12 +7,12 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use drydock_analysis::preflight::Webhook;
+use drydock_analysis::trim;
+use drydock_analysis::workloads::{WorkloadSummary, Workloads};
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::preflight::Webhook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
 use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode, WorkloadList};
-use drydock_drain::trim;
-use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,

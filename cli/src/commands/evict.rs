@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use drydock_analysis::explain::{Explanation, PodEvictionState, why_not_cancelable};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::requester::Requester;
 use drydock_connect::objects::Api;
 use drydock_connect::objects::repairing_client;
-use drydock_drain::explain::{Explanation, PodEvictionState, why_not_cancelable};
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::preflight::{
+    ClusterFacts, InterceptorActivity, InterceptorIndex, ParsedPod, interceptor_activity,
+};
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::interceptors::Interceptor;
-use drydock_drain::preflight::{
-    ClusterFacts, InterceptorActivity, InterceptorIndex, ParsedPod, interceptor_activity,
-};
 use drydock_drain::times::ago;
 use drydock_drain::{hooks, pod_fields};
 use drydock_machinery::clock::Clock;

@@ -15,6 +15,7 @@ pub mod screen;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, EvictionRequest, IMPERATIVE_EVICTION};
 use drydock_client::nodemaintenance::{
     Blocker, DRAINED, MAX_BLOCKERS, NodeMaintenance, NodeMaintenanceStatus, OWN_POD, RELEASED, Stage,
@@ -22,7 +23,6 @@ use drydock_client::nodemaintenance::{
 use drydock_client::reason::Reason;
 use drydock_drain::agent;
 use drydock_drain::hints::hint;
-use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_record;
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::plan::DrainRules;
@@ -111,7 +111,7 @@ impl ActiveInterceptor {
             .iter()
             .find(|one| status.active_interceptors.contains(&one.name) && one.completion_time.is_none())?;
         let message = match (
-            drydock_drain::explain::why_not_cancelable(status),
+            drydock_analysis::explain::why_not_cancelable(status),
             active.message.trim_end_matches('.'),
         ) {
             (None, _) => active.message.clone(),
@@ -119,7 +119,8 @@ impl ActiveInterceptor {
             (Some(note), own) => format!("{own}. {note}"),
         };
         let only_evicts = [IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&active.name.as_str());
-        let waits = drydock_drain::explain::is_postponed(status) && pod.metadata.deletion_timestamp.is_none();
+        let waits =
+            drydock_drain::interceptors::is_postponed(status) && pod.metadata.deletion_timestamp.is_none();
         (!only_evicts || waits).then(|| Self {
             held: DrainBlocker {
                 node: pod_fields::node(pod).to_owned(),

@@ -1,4 +1,4 @@
-// The JSON of cli/src/commands/ui/state, of cli/src/commands/report/summary/text.rs and of drain/src/explain.
+// The JSON of cli/src/commands/ui/state, of cli/src/commands/report/summary/text.rs and of analysis/src/explain.
 
 export type Source = { status: "Loading" | "Live" | "Forbidden" | "Failed"; message?: string };
 export type NodeState = "Ready" | "NotReady" | "Cordoned" | "Draining" | "Blocked" | "Drained";

@@ -60,7 +60,7 @@ pub fn slots(hook: &EvictionHook) -> &[Slot] {
 
 /// Whether the hook has `onFailure: Block` and is retrying its action for the slot's pod, normally because the action has failed.
 /// The pod keeps its slot meanwhile.
-pub(crate) fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
+pub fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
     spec.blocks_on_failure()
         && (slot.phase == Phase::Failed || slot.attempt > Some(1))
         && !matches!(slot.phase, Phase::Evicting | Phase::Replacing)

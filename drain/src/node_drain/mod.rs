@@ -30,7 +30,7 @@ use self::drainers::{
     AWS_NOTICE, AWS_NOTICE_TAINT, AZURE_NOTICE, DRAINERS, DRYDOCK, DrainSign, DrainerTimeout, UNKNOWN,
 };
 pub use self::node_claim::NodeClaim;
-pub(crate) use self::signs::is_drainer_taint;
+pub use self::signs::is_drainer_taint;
 pub use self::signs::{
     cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, preemption_condition,
 };

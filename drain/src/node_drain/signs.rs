@@ -38,7 +38,7 @@ impl DrainSign {
 }
 
 /// Whether a known drainer, such as Karpenter, marks its drains with this taint.
-pub(crate) fn is_drainer_taint(taint: &Taint) -> bool {
+pub fn is_drainer_taint(taint: &Taint) -> bool {
     let mut signs = DRAINERS.iter().flat_map(|drainer| drainer.signs);
     signs.any(|sign| sign.is(taint))
 }

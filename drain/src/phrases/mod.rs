@@ -104,7 +104,7 @@ pub(crate) fn pod_state(pod: &str, state: &str) -> String {
 }
 
 /// Whether a blocker's message says that this pod is [`NOT_READY`].
-pub(crate) fn says_not_ready(message: &str, pod: &str) -> bool {
+pub fn says_not_ready(message: &str, pod: &str) -> bool {
     message.contains(&pod_state(pod, NOT_READY))
 }
 
@@ -122,7 +122,7 @@ pub fn waits_until(end: Timestamp) -> String {
 }
 
 /// The time of [`waits_until`] in an interceptor's message. Only the controller has all the facts to compute that time.
-pub(crate) fn announced_end(message: &str) -> Option<Timestamp> {
+pub fn announced_end(message: &str) -> Option<Timestamp> {
     let (_, rest) = message.rsplit_once(WAITS_UNTIL)?;
     rest.split_whitespace().next()?.parse().ok()
 }

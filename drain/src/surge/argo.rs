@@ -23,12 +23,12 @@ pub struct ArgoRollout {
 
 impl ArgoRollout {
     /// The field of the spec at this JSON pointer, unless it is missing or has another type.
-    pub(crate) fn spec<'a, T: Deserialize<'a>>(&'a self, pointer: &str) -> Option<T> {
+    pub fn spec<'a, T: Deserialize<'a>>(&'a self, pointer: &str) -> Option<T> {
         T::deserialize(self.spec.pointer(pointer)?).ok()
     }
 
     /// The name of the Deployment from which the Rollout takes its pod template (`spec.workloadRef`).
-    pub(crate) fn referenced_deployment(&self) -> Option<&str> {
+    pub fn referenced_deployment(&self) -> Option<&str> {
         match self.spec("/workloadRef/kind") {
             Some("Deployment") => self.spec("/workloadRef/name"),
             _ => None,

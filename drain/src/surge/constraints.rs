@@ -15,7 +15,7 @@ use crate::pod_fields::host_ports;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The advice for a replacement that fits only with [`Constraints::honoring_taints`].
-pub(crate) const HONOR_TAINTS: &str = "Set nodeTaintsPolicy: Honor in the topology spread constraints of the pod template. That restarts the pods.";
+pub const HONOR_TAINTS: &str = "Set nodeTaintsPolicy: Honor in the topology spread constraints of the pod template. That restarts the pods.";
 
 /// The scheduling rules of a pod template that Drydock evaluates: the node selector, node affinity, tolerations, topology
 /// spreads, required pod anti-affinity, and host ports.
@@ -64,7 +64,7 @@ impl Constraints {
 
     /// The same rules, if every `DoNotSchedule` spread left out the nodes whose taints the pod does not tolerate, such as a
     /// cordoned one. Also returns a clause about the spreads that count those nodes now. `None` if there are none.
-    pub(crate) fn honoring_taints(&self) -> Option<(Self, String)> {
+    pub fn honoring_taints(&self) -> Option<(Self, String)> {
         let (mut honoring, mut keys) = (self.has_spread().then(|| self.clone())?, Vec::new());
         for spread in &mut honoring.spreads {
             if spread.node_taints_policy.replace("Honor".to_owned()).as_deref() != Some("Honor") {
@@ -79,7 +79,7 @@ impl Constraints {
     }
 
     /// The label selectors of the topology spread constraints and of the required anti-affinity.
-    pub(crate) fn selectors(&self) -> impl Iterator<Item = &LabelSelector> {
+    pub fn selectors(&self) -> impl Iterator<Item = &LabelSelector> {
         let of_terms = self
             .anti_affinity
             .iter()
@@ -88,7 +88,7 @@ impl Constraints {
     }
 
     /// The topology spread constraints whose selectors [`Self::spread_selectors`] returns.
-    pub(crate) fn all_spreads(&self) -> impl Iterator<Item = &TopologySpreadConstraint> {
+    pub fn all_spreads(&self) -> impl Iterator<Item = &TopologySpreadConstraint> {
         self.spreads.iter().chain(&self.soft_spreads)
     }
 

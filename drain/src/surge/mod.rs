@@ -32,7 +32,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
 pub use self::blocking_pdb::{BlockingPdb, Peers};
 pub use self::constraints::Constraints;
-pub(crate) use self::constraints::HONOR_TAINTS;
+pub use self::constraints::HONOR_TAINTS;
 pub use self::counts::{ReplicaCounts, is_available};
 pub use self::deployment::{
     Deployment, NoSurgeReason, PodFacts, SIDE_EFFECTS_NOTICE, SurgeMethod, SurgeOptIn, TemplateFacts,

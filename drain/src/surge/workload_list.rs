@@ -88,7 +88,7 @@ impl WorkloadList {
     }
 
     /// The entry for this workload alone. `None` for a name that Kubernetes does not allow, as a dump may have.
-    pub(crate) fn entry_for(workload: &ObjectMeta) -> Option<String> {
+    pub fn entry_for(workload: &ObjectMeta) -> Option<String> {
         let entry = format!("{}/{}", workload.namespace.as_ref()?, workload.name.as_ref()?);
         (parts(&entry).is_some() && !entry.contains(ANY)).then_some(entry)
     }

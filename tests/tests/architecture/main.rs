@@ -34,6 +34,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &["client"]),
     ("machinery", &["client", "proto"]),
     ("drain", &["client", "machinery"]),
+    ("analysis", &["client", "machinery", "drain"]),
     ("connect", &["machinery"]),
     ("storage", &["proto"]),
     (
@@ -46,7 +47,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("apiserver/cmd", &["apiserver", "standalone"]),
     ("controller", &["client", "machinery", "drain", "connect"]),
-    ("cli", &["client", "proto", "machinery", "drain", "connect"]),
+    (
+        "cli",
+        &["client", "proto", "machinery", "drain", "analysis", "connect"],
+    ),
     ("installer", &["client", "proto", "machinery", "drain", "connect"]),
     ("node-agent", &["client", "machinery", "drain", "connect"]),
     ("examples/rust", &["client"]),
@@ -166,7 +170,7 @@ fn crates_depend_only_on_the_crates_they_may() {
 
 #[test]
 fn pure_crates_do_no_io() {
-    for crate_name in ["proto", "machinery", "drain"] {
+    for crate_name in ["proto", "machinery", "drain", "analysis"] {
         let manifest = fs::read_to_string(root().join(crate_name).join("Cargo.toml"))
             .expect("every crate has a manifest");
         assert!(!manifest.contains("\"sdk\""), "{crate_name} uses the SDK");

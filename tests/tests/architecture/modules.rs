@@ -8,6 +8,7 @@ use super::{ARROWS, root};
 
 /// Directories in which no file may be part of an import cycle, not even with the `mod.rs` above it.
 const WITHOUT_CIRCLES: &[(&str, &[&str])] = &[
+    ("analysis", &[]),
     ("apiserver", &["admission"]),
     ("apiserver", &["audit"]),
     ("apiserver", &["cache"]),

@@ -9,16 +9,15 @@ mod values;
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::preflight::check::{BridgeSettings, UpgradeScenario, opt_in, predict};
+use drydock_analysis::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
+use drydock_analysis::trim;
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
-use drydock_drain::preflight::check::opt_in;
-use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
-use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker, UnreadKind};
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::surge::{SurgeMode, WorkloadList};
-use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{child_spec, max_unavailable};
 use futures_util::FutureExt as _;

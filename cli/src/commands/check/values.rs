@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use drydock_analysis::preflight::check::{UpgradeOutcome, WorkloadPrediction};
 use drydock_connect::file;
-use drydock_drain::preflight::check::{UpgradeOutcome, WorkloadPrediction};
 use drydock_drain::surge::{SurgeMode, WorkloadList};
 use drydock_machinery::codec::yaml;
 use serde_json::Value;

@@ -10,13 +10,13 @@ mod rehearsal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drydock_analysis::explain::HookFailure;
+use drydock_analysis::trim;
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
 use drydock_drain::own_pods::PART_OF;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{DETACHED_KEY, SurgeMode, WorkloadList};
-use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
 use futures_util::future::join_all;

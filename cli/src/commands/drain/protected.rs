@@ -8,11 +8,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::preflight::{ClusterFacts, ProtectedPod, protected_pods};
 use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::local_data::VolumeContent;
 use drydock_drain::plan::Protection;
-use drydock_drain::preflight::{ClusterFacts, ProtectedPod, protected_pods};
 
 use crate::error::Error;
 use crate::output::abridged;
@@ -105,7 +105,7 @@ fn workloads(pods: &[&ProtectedPod]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::preflight::PodPacker;
+    use drydock_analysis::preflight::PodPacker;
     use serde_json::{Value, json};
 
     use super::*;

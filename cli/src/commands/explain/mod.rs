@@ -10,17 +10,17 @@ pub(super) mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
-use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_drain::explain::{
+use drydock_analysis::explain::{
     Blocked, Explanation, Facts, InterceptorPhase, PodEvictionState, RelatedObjects, explain, explain_blocker,
 };
+use drydock_analysis::preflight::SelectorIndex;
+use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
+use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
 use drydock_drain::history::WorkloadRef;
 use drydock_drain::node_release::{Mark, release};
 use drydock_drain::plain_names;
 use drydock_drain::pod_fields;
-use drydock_drain::preflight::SelectorIndex;
 use drydock_machinery::clock::Clock;
 use futures_util::TryFutureExt as _;
 use jiff::Timestamp;

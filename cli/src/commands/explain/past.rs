@@ -1,10 +1,11 @@
 //! What `explain` reads about workloads, and about pods that are gone. It draws on EvictionRequests ("requests") and on the
 //! history of drains that the controller records. The history is omitted for a user who may not read it.
 
+use drydock_analysis::explain::{Explanation, Facts, PodEvictionState, RelatedObjects, explain};
+use drydock_analysis::trim;
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::explain::{Explanation, Facts, PodEvictionState, RelatedObjects, explain};
 use drydock_drain::history::{RETENTION, WorkloadRef};
-use drydock_drain::{pod_fields, trim};
+use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};

@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use drydock_analysis::explain::{Facts, RelatedObjects, awaited_pod, explain, neighbour_filter};
+use drydock_analysis::preflight::full_quota;
+use drydock_analysis::trim;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::explain::{Facts, RelatedObjects, awaited_pod, explain, neighbour_filter};
 use drydock_drain::interceptors::heartbeat_policies;
-use drydock_drain::placement;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
-use drydock_drain::preflight::full_quota;
 use drydock_drain::surge::ReplicaSetOwner;
-use drydock_drain::{pod_fields, pods, trim};
+use drydock_drain::{placement, pod_fields, pods};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, ResourceQuota};
 use kube::api::ListParams;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::explain::HookFailure;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
-use drydock_drain::explain::HookFailure;
 use drydock_drain::plan::{DrainRules, PodTreatment};
 use drydock_drain::pods::PodProfile;
 use drydock_drain::{hooks, pod_fields};

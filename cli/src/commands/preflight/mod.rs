@@ -4,13 +4,14 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::nodemaintenance::NodeMaintenanceSpec;
-use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
-use drydock_drain::pods::PodProfile;
-use drydock_drain::preflight::{
+use drydock_analysis::preflight::{
     Check, ClusterFacts, Finding, PodPacker, Severity, UnreadKind, advise_surges, predict,
 };
-use drydock_drain::{pod_fields, trim};
+use drydock_analysis::trim;
+use drydock_client::nodemaintenance::NodeMaintenanceSpec;
+use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
+use drydock_drain::pod_fields;
+use drydock_drain::pods::PodProfile;
 use drydock_machinery::clock::Clock;
 use futures_util::FutureExt as _;
 use jiff::Timestamp;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::{Check, DrainPodCounts, Finding, Prediction, Severity, UNKNOWN};
+use drydock_analysis::preflight::{Check, DrainPodCounts, Finding, Prediction, Severity, UNKNOWN};
 use drydock_drain::surge::SIDE_EFFECTS_NOTICE;
 
 use crate::output::{abridged, by_namespace, counted};

@@ -7,12 +7,12 @@ mod overrides;
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::explain::{Advice, text_only, with_command};
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
     BlockedReason, Cause, EXEC_ANNOTATION, EXEC_SUCCEEDED, Gate, GateTime, NodeReason, NodeRollout, Phase,
     RolloutNode, TRIGGER_GUARD, Until,
 };
-use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,

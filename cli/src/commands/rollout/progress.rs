@@ -3,10 +3,10 @@
 //! A rollout drains nodes a few at a time, and runs an action on each. A node is active from the start of its drain until it is
 //! done or has failed. The trigger is a condition that a node must match to be drained.
 
+use drydock_analysis::explain::Blocked;
 use drydock_client::noderollout::{
     Action, BLOCKED, BlockedReason, COMPLETE, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
 };
-use drydock_drain::explain::Blocked;
 use drydock_drain::rollout::{condition, entries, is_complete, is_retried};
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;

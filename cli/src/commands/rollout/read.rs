@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::preflight;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeRollout, Phase};
 use drydock_drain::budgets::{PdbVerdict, verdict};
+use drydock_drain::pod_fields;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::rollout::{LastPods, OwnNodes, PostponedNodes, is_stateful, waits_for_busy_pods};
-use drydock_drain::{pod_fields, preflight};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::preflight::{ClusterFacts, protected_pods};
 use drydock_client::noderollout::USES_EXEC_ANNOTATION;
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
-use drydock_drain::preflight::{ClusterFacts, protected_pods};
 use drydock_drain::rollout::{PostponedNodes, uses_exec};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};

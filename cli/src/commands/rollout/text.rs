@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::explain::Blocked;
 use drydock_client::noderollout::{Counts, NodeReason, Phase, RolloutNode};
-use drydock_drain::explain::Blocked;
 use drydock_drain::times::{ago, timestamp, until};
 use jiff::Timestamp;
 

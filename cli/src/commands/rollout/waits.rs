@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use drydock_analysis::long_waits::warnings;
+use drydock_analysis::preflight::ClusterFacts;
 use drydock_client::noderollout::{NodeRolloutSpec, Timeouts};
-use drydock_drain::long_waits::warnings;
-use drydock_drain::preflight::ClusterFacts;
 
 use crate::terminal::{note, printable};
 

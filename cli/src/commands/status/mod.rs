@@ -8,10 +8,10 @@ pub(super) mod other_blockers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, Stage};
 use drydock_drain::history::StoreLoss;
-use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_drain::{OtherDrain, RemainingPods};
 use drydock_drain::nodes::CORDONED_LABEL;
 use drydock_drain::plain_names;

@@ -1,11 +1,11 @@
 //! The cache behind the web page: the parts of the watched objects that the page shows.
 
+use drydock_analysis::explain::{Blocked, blocked_since};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
 use drydock_connect::objects::Reflector;
-use drydock_drain::explain::{Blocked, blocked_since};
 use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::{DeadlineSetting, cordon_fields, preemption_condition};

@@ -7,8 +7,8 @@
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
-use drydock_drain::explain::is_postponed;
 use drydock_drain::hooks::EvictionRanking;
+use drydock_drain::interceptors::is_postponed;
 use drydock_drain::node_drain::deadlines::{self, delays_eviction};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::times::timestamp;

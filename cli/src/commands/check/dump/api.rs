@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drydock_drain::packed::PackedText;
+use drydock_analysis::packed::PackedText;
 use drydock_machinery::names::API_SERVICE;
 use drydock_machinery::selector::Selector;
 use http::{Request, Response, Uri};

@@ -1,6 +1,6 @@
 //! Finds the Lease of Drydock's controller in a dump. Its name is not enough, since a tenant can give a Lease any name.
 
-use drydock_drain::preflight::PackedPod;
+use drydock_analysis::preflight::PackedPod;
 use drydock_machinery::names::API_SERVICE;
 use jiff::Timestamp;
 use serde_json::Value;

@@ -24,11 +24,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use drydock_analysis::packed::{PackedText, TextPacker};
+use drydock_analysis::preflight::{PackedPod, ParsedPod, PodPacker};
+use drydock_analysis::trim;
 use drydock_connect::objects::{self, Excess, Unreadable, check_size, decode_with, is_repaired_time};
 use drydock_drain::names::truncated;
-use drydock_drain::packed::{PackedText, TextPacker};
-use drydock_drain::preflight::{PackedPod, ParsedPod, PodPacker};
-use drydock_drain::{pod_fields, trim};
+use drydock_drain::pod_fields;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;

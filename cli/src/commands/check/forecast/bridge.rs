@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::preflight::check::{UpgradeEffect, WorkloadPrediction};
 use drydock_drain::hints::DOCTOR;
-use drydock_drain::preflight::check::{UpgradeEffect, WorkloadPrediction};
 use serde::Serialize;
 
 use super::Forecast;

@@ -12,11 +12,11 @@ mod summary;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::check::{
+use drydock_analysis::preflight::check::{
     Assumption, DrainerKind, NEVER_BEGUN, UpgradeEffect, UpgradeOutcome, UpgradePrediction,
     WorkloadPrediction,
 };
-use drydock_drain::preflight::{Check, Severity};
+use drydock_analysis::preflight::{Check, Severity};
 use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::preflight::check::{Assumption, UpgradeOutcome, WorkloadPrediction};
+use drydock_analysis::preflight::check::{Assumption, UpgradeOutcome, WorkloadPrediction};
 use drydock_drain::surge::{SURGE_ANNOTATION, WorkloadList};
 
 use super::Forecast;

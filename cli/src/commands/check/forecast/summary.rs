@@ -1,6 +1,6 @@
 //! The summary of `check`, and how it is printed in a terminal. The web page gets it as JSON.
 
-use drydock_drain::preflight::check::UpgradeOutcome;
+use drydock_analysis::preflight::check::UpgradeOutcome;
 use serde::Serialize;
 
 use crate::table::table;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::preflight::SelectorIndex;
 use drydock_drain::budgets::selects;
-use drydock_drain::preflight::SelectorIndex;
 use drydock_drain::surge::scaled_up;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus};

@@ -10,10 +10,10 @@ mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::check::{Assumption, UpgradePrediction};
-use drydock_drain::preflight::{ClusterFacts, ParsedPod, PodPacker};
+use drydock_analysis::preflight::check::{Assumption, UpgradePrediction};
+use drydock_analysis::preflight::{ClusterFacts, ParsedPod, PodPacker};
+use drydock_analysis::workloads::Workloads;
 use drydock_drain::surge::WorkloadList;
-use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Tests of `check` where the bridge (our eviction webhook) is installed, but does not protect a workload.
 
-use drydock_drain::preflight::check::UpgradeOutcome;
+use drydock_analysis::preflight::check::UpgradeOutcome;
 use drydock_drain::self_test::FAILURE_ANNOTATION;
 use drydock_machinery::names::API_SERVICE;
 

@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::Path;
 
-use drydock_drain::preflight::check::{DrainerKind, UpgradeOutcome};
+use drydock_analysis::preflight::check::{DrainerKind, UpgradeOutcome};
 use drydock_drain::surge::SURGE_ANNOTATION;
 
 use super::*;

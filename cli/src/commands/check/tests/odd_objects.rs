@@ -1,10 +1,10 @@
 //! Objects with the extreme values that the API allows, and objects that cannot be decoded.
 
+use drydock_analysis::preflight::check::UpgradeOutcome;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_drain::preflight::check::UpgradeOutcome;
 use drydock_drain::surge::ArgoRollout;
 use k8s_openapi::api::admissionregistration::v1 as admission;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};

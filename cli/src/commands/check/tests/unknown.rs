@@ -1,6 +1,6 @@
 //! What `check` cannot read or decode is never an all-clear, and what it can repair is no alarm.
 
-use drydock_drain::preflight::check::UpgradeOutcome;
+use drydock_analysis::preflight::check::UpgradeOutcome;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::explain::HookFailure;
+use drydock_analysis::explain::HookFailure;
 use drydock_drain::hooks;
 use jiff::SignedDuration;
 

@@ -37,10 +37,10 @@ mod workloads;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use drydock_analysis::explain::HookFailure;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
-use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_machinery::names::API_SERVICE;

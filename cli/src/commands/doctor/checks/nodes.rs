@@ -2,12 +2,12 @@
 //!
 //! The bridge is Drydock's admission webhook on evictions.
 
+use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, NodeMaintenance, RESTORED, Stage,
 };
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::hints::hint;
-use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_record::is_under_maintenance;
 use drydock_drain::node_release::{Mark, release};
 use drydock_drain::rollout::is_complete;

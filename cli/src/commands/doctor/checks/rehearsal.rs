@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use drydock_client::cause::STORE_FULL;
 use drydock_drain::phrases;
-use drydock_drain::rehearsal::REQUEST_DEADLINE;
+use drydock_drain::self_test::REQUEST_DEADLINE;
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::policy_expression::Quantity;
 use kube::core::Status;

@@ -11,12 +11,13 @@ mod plan;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drydock_analysis::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::{self, Api};
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::pod_fields;
-use drydock_drain::rehearsal::{self, DetachedOwners, NO_UID, PodOwner, SurgeCandidate};
 use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
+use drydock_drain::self_test::NO_UID;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use http::Method;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate, SurgeRules};
+use drydock_analysis::trim;
+use drydock_analysis::workloads::{WorkloadSummary, Workloads};
 use drydock_drain::own_pods::PART_OF;
-use drydock_drain::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate, SurgeRules};
+use drydock_drain::pods;
 use drydock_drain::surge::{self, ArgoRollout, SurgeMode, WorkloadList};
-use drydock_drain::workloads::{WorkloadSummary, Workloads};
-use drydock_drain::{pods, trim};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

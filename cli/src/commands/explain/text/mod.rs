@@ -3,9 +3,11 @@
 //! An interceptor is a step that runs before the eviction, such as a hook (an EvictionHook). The eviction itself is the last
 //! step.
 
+use drydock_analysis::explain::{
+    Advice, Explanation, InterceptorPhase, InterceptorProgress, PodEvictionState,
+};
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
-use drydock_drain::explain::{Advice, Explanation, InterceptorPhase, InterceptorProgress, PodEvictionState};
 use drydock_drain::phrases;
 use drydock_drain::plain_names;
 use drydock_drain::times::{ago, until};

@@ -1,11 +1,11 @@
+use drydock_analysis::explain::{Facts, RelatedObjects, explain};
+use drydock_analysis::workloads::Workloads;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest, Requester,
 };
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
-use drydock_drain::explain::{Facts, RelatedObjects, explain};
 use drydock_drain::surge::SurgeMode;
-use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
@@ -185,7 +185,7 @@ impl Scene {
         let mut trimmed = self.related.clone();
         trimmed
             .neighbours
-            .retain(drydock_drain::explain::neighbour_filter(std::slice::from_ref(
+            .retain(drydock_analysis::explain::neighbour_filter(std::slice::from_ref(
                 &whole,
             )));
         let explanation = explain(&Facts {

@@ -3,8 +3,8 @@
 //!
 //! The advice names the harmless option first, such as waiting. It then offers the override, and says what that risks.
 
+use drydock_analysis::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
 use drydock_client::noderollout::{Gate, Phase};
-use drydock_drain::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
 use drydock_drain::plan::Protection;
 use drydock_machinery::rollout::max_unavailable;
 use jiff::SignedDuration;

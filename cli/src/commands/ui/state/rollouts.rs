@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use drydock_analysis::explain::Advice;
 use drydock_client::noderollout::{NodeRollout, Phase};
-use drydock_drain::explain::Advice;
 use drydock_drain::rollout::{OwnNodes, PostponedNodes, RolloutPool, is_complete};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;

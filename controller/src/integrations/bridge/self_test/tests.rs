@@ -254,7 +254,7 @@ async fn an_hour_without_a_result_is_noted_and_is_no_failure() {
 #[test]
 fn doctor_knows_the_deadline_of_a_call_to_the_server() {
     assert_eq!(
-        drydock_drain::rehearsal::REQUEST_DEADLINE,
+        drydock_drain::self_test::REQUEST_DEADLINE,
         crate::runtime::api::CALL_DEADLINE
     );
 }

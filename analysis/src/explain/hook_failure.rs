@@ -1,0 +1,115 @@
+//! Describes an EvictionHook that keeps failing for a pod, across all the hook's attempts. The `Blocked` condition of the pod's
+//! EvictionRequest is not enough for that, because a new attempt can clear the condition.
+
+use drydock_client::evictionhook::{EvictionHook, hook_name};
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, EvictionRequestStatus, InterceptorStatus};
+use drydock_client::reason::Reason;
+use drydock_drain::hooks;
+use drydock_drain::node_drain::deadlines;
+use drydock_drain::times::{ago, timestamp};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+/// A hook that has failed for a pod, and since when that pod has been waiting for the hook.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HookFailure {
+    /// The namespace of the hook and the pod.
+    pub namespace: String,
+    /// The hook's name; `None` if no hook is the active interceptor. That happens if a `wait` hook has completed, but fails when
+    /// the controller evaluates it again just before the eviction.
+    pub hook: Option<String>,
+    /// The pod's name.
+    pub pod: String,
+    /// When the pod began to wait for the hook.
+    pub since: Timestamp,
+    /// When a requester stops waiting for the hook: the earlier of the request's deadline and its `ignoreBudgetsAfter`.
+    end: Option<Timestamp>,
+    /// Whether the hook is known to have `onFailure: Block`.
+    blocks: bool,
+}
+
+fn active_hook(status: &EvictionRequestStatus) -> Option<&InterceptorStatus> {
+    let mut reports = status.interceptors.iter();
+    reports.find(|one| status.active_interceptors.contains(&one.name) && hook_name(&one.name).is_some())
+}
+
+/// Since when the pod has been waiting for the cause that the condition `blocked` names. For a hook that fails or whose Job is
+/// pending, this is the hook's activation time, so that the wait covers all attempts.
+#[must_use]
+pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Timestamp {
+    let is_of_attempt = matches!(
+        Reason::parse(&blocked.reason),
+        Some(Reason::HookFailed | Reason::HookJobPending)
+    );
+    active_hook(status)
+        .filter(|_| is_of_attempt)
+        .and_then(|report| timestamp(report.activation_time.as_ref()))
+        .unwrap_or(blocked.last_transition_time.0)
+}
+
+impl HookFailure {
+    /// The failure of the request's hook. `None` unless the request is blocked with `HookFailed`, or the hook is being retried
+    /// under `onFailure: Block`.
+    #[must_use]
+    pub fn of(request: &EvictionRequest, all: &[EvictionHook]) -> Option<Self> {
+        let status = request.status.as_ref().filter(|status| !status.is_finished())?;
+        let (namespace, pod) = (
+            request.metadata.namespace.as_ref()?,
+            request.spec.target.pod.as_ref()?,
+        );
+        let report = active_hook(status);
+        let hook = report.and_then(|report| hooks::find(all, namespace, &report.name));
+        let blocks = hook.is_some_and(|hook| hook.spec.blocks_on_failure());
+        let is_retried = hook.is_some_and(|hook| {
+            let mut slots = hooks::slots(hook).iter();
+            slots.any(|slot| slot.uid == pod.uid && hooks::is_retried(&hook.spec, slot))
+        });
+        let failed = status.conditions.iter().find(|one| {
+            one.type_ == BLOCKED && one.status == "True" && one.reason == Reason::HookFailed.as_str()
+        });
+        let since = match failed {
+            Some(failed) => blocked_since(status, failed),
+            None if is_retried => timestamp(report?.activation_time.as_ref())?,
+            None => return None,
+        };
+        let ends = [deadlines::deadline(request), request.spec.ignore_budgets_after()];
+        Some(Self {
+            namespace: namespace.clone(),
+            hook: report
+                .and_then(|report| hook_name(&report.name))
+                .map(str::to_owned),
+            pod: pod.name.clone(),
+            since,
+            end: ends.into_iter().flatten().min(),
+            blocks,
+        })
+    }
+
+    /// Sentences that name the hook and say how long the pod has waited. Under `onFailure: Block` they also say whether and when
+    /// the wait ends.
+    ///
+    /// Without `now`, they give the start time instead of a duration, so that the text does not change while the pod waits.
+    #[must_use]
+    pub fn describe(&self, now: Option<Timestamp>) -> String {
+        let Self {
+            namespace,
+            pod,
+            since,
+            ..
+        } = self;
+        let hook = match &self.hook {
+            Some(name) => format!("EvictionHook {namespace}/{name}"),
+            None => format!("An EvictionHook of the namespace {namespace}"),
+        };
+        let wait = match now {
+            Some(now) => format!("for {}", ago(Some(*since), now)),
+            None => format!("since {since:.0}"),
+        };
+        let limit = match self.end {
+            _ if !self.blocks => String::new(),
+            Some(end) => format!(" The hook has no time limit, but a requester stops waiting at {end:.0}."),
+            None => " The wait has no time limit, because the hook has onFailure: Block.".to_owned(),
+        };
+        format!("{hook} has failed for pod {pod}, which has been waiting {wait}.{limit}")
+    }
+}

@@ -1,0 +1,24 @@
+//! Predictions and diagnoses of drains, as pure functions over the rules of [`drydock_drain`]. Only the kubectl plugin runs them,
+//! so nothing here decides whether a pod is evicted.
+//!
+//! - [`preflight`], [`checks`]: the simulation behind the commands `preflight` and `check`, and the names of its findings.
+//! - [`explain`]: why a pod has not been evicted yet.
+//! - [`long_waits`], [`missing_nodes`]: warnings about rollouts and maintenances.
+//! - [`rehearsal`]: the dry runs with which `doctor` tests a surge.
+//! - [`workloads`], `budget_operator`: a pod's workload, and the tools and operators that manage it or its PDB.
+//! - `readiness`: whether an unready pod will recover by itself.
+//! - `resize`: pods that were resized in place, and the size of their template.
+//! - [`trim`], [`packed`]: reducing the memory of the objects that the plugin lists.
+
+mod budget_operator;
+pub mod checks;
+pub mod explain;
+pub mod long_waits;
+pub mod missing_nodes;
+pub mod packed;
+pub mod preflight;
+mod readiness;
+pub mod rehearsal;
+mod resize;
+pub mod trim;
+pub mod workloads;

@@ -1,0 +1,146 @@
+//! A finding is one thing that a prediction reports about a drain. Equal findings of several pods on a node are merged into one.
+
+use std::collections::BTreeMap;
+
+use drydock_drain::pod_fields;
+use drydock_machinery::excerpt::cut;
+use k8s_openapi::api::core::v1::Pod;
+use serde::Serialize;
+
+use super::doubt::Doubt;
+use crate::checks::Check;
+
+/// Longer messages are cut, since messages quote what tenants wrote, such as a list of finalizers.
+const MAX_MESSAGE_BYTES: usize = 2000;
+
+/// How much a finding matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Severity {
+    /// The drain cannot finish until somebody intervenes.
+    Blocks,
+    /// The drain may harm a workload, take long, or be blocked, but is not certain to be blocked.
+    Warns,
+    /// Good to know.
+    Notes,
+}
+
+/// What a workload has to change, besides opting in, to get a surge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SurgeChange {
+    /// Nothing.
+    OnlyOptIn,
+    /// It has to allow an extra pod.
+    MaxSurge,
+    /// It has to replace the strategy `Recreate`.
+    RollingUpdate,
+    /// It has to consent to a second writer or coordinator, with `surge: always`.
+    LiftGuards,
+    /// Nothing, but the chart has to turn surges on for its kind.
+    TurnOn,
+}
+
+/// A problem or a notable fact that a drain will run into.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Finding {
+    /// How much the finding matters.
+    pub severity: Severity,
+    /// The kind of finding.
+    pub check: Check,
+    /// The node that the finding is about.
+    pub node: String,
+    /// The pods that the finding is about, as `NAMESPACE/NAME`.
+    pub pods: Vec<String>,
+    /// The description for the user.
+    pub message: String,
+    /// A shell command that shows details or fixes the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// A short clause by which similar findings of different workloads are grouped, so it usually names no object. If it is
+    /// empty, they are grouped by `message`.
+    #[serde(skip)]
+    pub cause: String,
+    /// Advice on how to remove the cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<&'static str>,
+    /// Set if the finding holds only if a replacement cannot start, and that is unknown.
+    #[serde(skip)]
+    pub doubt: Option<Doubt>,
+    /// The change that might remove the cause. It becomes the remedy only after a second prediction has confirmed that.
+    #[serde(skip)]
+    pub surge_change: Option<SurgeChange>,
+}
+
+impl Severity {
+    /// A finding of this severity, about no node or pod yet.
+    pub fn finding(self, check: Check, message: impl Into<String>) -> Finding {
+        let message: String = message.into();
+        Finding {
+            severity: self,
+            check,
+            node: String::new(),
+            pods: Vec::new(),
+            message: cut(&message, MAX_MESSAGE_BYTES).into_owned(),
+            command: None,
+            cause: String::new(),
+            remedy: None,
+            doubt: None,
+            surge_change: None,
+        }
+    }
+}
+
+impl Finding {
+    /// The text by which similar findings are grouped: the cause, or else the message.
+    #[must_use]
+    pub fn summary(&self) -> &str {
+        if self.cause.is_empty() {
+            self.message.trim_end_matches('.')
+        } else {
+            &self.cause
+        }
+    }
+
+    pub(super) fn because(mut self, cause: impl Into<String>) -> Self {
+        let cause: String = cause.into();
+        self.cause = cut(&cause, MAX_MESSAGE_BYTES).into_owned();
+        self
+    }
+
+    pub(super) fn with_remedy(mut self, remedy: impl Into<Option<&'static str>>) -> Self {
+        self.remedy = remedy.into();
+        self
+    }
+
+    pub(super) fn with_command(mut self, command: impl Into<Option<String>>) -> Self {
+        self.command = command.into();
+        self
+    }
+}
+
+/// Merges equal findings: maps each finding to the pods that it is about.
+#[derive(Debug, Default)]
+pub(super) struct FindingCollector(BTreeMap<Finding, Vec<String>>);
+
+impl FindingCollector {
+    pub(super) fn on_node(&mut self, node: &str, mut finding: Finding) -> &mut Vec<String> {
+        node.clone_into(&mut finding.node);
+        self.0.entry(finding).or_default()
+    }
+
+    pub(super) fn add(&mut self, pod: &Pod, finding: Finding) {
+        self.on_node(pod_fields::node(pod), finding)
+            .push(pod_fields::full_name(pod));
+    }
+
+    /// The merged findings, sorted by node. Within a node, those that block the drain come first.
+    pub(super) fn into_findings(self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self
+            .0
+            .into_iter()
+            .map(|(finding, pods)| Finding { pods, ..finding })
+            .collect();
+        findings.sort_by(|a, b| a.node.cmp(&b.node));
+        findings
+    }
+}
