@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use drydock_drain::names::sanitized;
-use drydock_drain::operators::{custom_owner, of_pod};
 use drydock_drain::pods;
+use drydock_drain::pods::operators::{custom_owner, of_pod};
+use drydock_drain::text::names::sanitized;
 use drydock_machinery::selector::label::may_match;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

@@ -126,6 +126,6 @@ impl FromStr for Check {
             .find(|check| check.as_str().eq_ignore_ascii_case(name));
         found
             .copied()
-            .ok_or_else(|| UnknownCheck(drydock_drain::names::truncated(name).into_owned()))
+            .ok_or_else(|| UnknownCheck(drydock_drain::text::names::truncated(name).into_owned()))
     }
 }

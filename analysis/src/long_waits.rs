@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_drain::plan::{DrainRules, PodTreatment};
-use drydock_drain::pods::PodProfile;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use drydock_drain::surge::{
     self, DEPLOYMENT_INTERCEPTOR, PodFacts, STATEFUL_SET_INTERCEPTOR, StartupTimes, SurgeTimeout,
 };
-use drydock_drain::{budgets, hooks, pod_fields, times};
+use drydock_drain::text::times;
+use drydock_drain::{budgets, hooks};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::preflight::{ClusterFacts, InterceptorIndex, ParsedPod, SelectorIndex};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
-use drydock_drain::maintenance_nodes::HOSTNAME;
-use drydock_drain::names::truncated;
+use drydock_drain::maintenance::maintenance_nodes::HOSTNAME;
+use drydock_drain::text::names::truncated;
 use k8s_openapi::api::core::v1::Node;
 
 /// How many nodes a warning names.

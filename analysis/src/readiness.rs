@@ -3,10 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use drydock_drain::names::sanitized;
-use drydock_drain::pods::STUCK_TERMINATING_AFTER;
+use drydock_drain::pods::{STUCK_TERMINATING_AFTER, pod_fields, work};
 use drydock_drain::surge::{StartupTimes, is_start_failure};
-use drydock_drain::{pod_fields, shell, work};
+use drydock_drain::text::names::sanitized;
+use drydock_drain::text::shell;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
 

@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
+use drydock_drain::budgets;
 use drydock_drain::interceptors::{self, RuleSource};
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::requests::request_labels::RequestLabels;
+use drydock_drain::requests::temporary_requests::{EvictionAttempt, PodToRequest};
 use drydock_drain::self_test::NO_UID;
 use drydock_drain::surge::ReplicaSetOwner;
 use drydock_drain::surge::{
     self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, PodChoice, SurgeMethod, SurgeMode, WorkloadList,
 };
-use drydock_drain::temporary_requests::{EvictionAttempt, PodToRequest};
-use drydock_drain::{budgets, pod_fields, pods};
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::selector::Selector;
 use jiff::Timestamp;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use drydock_drain::node_drain::cordon_fields;
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::pods::own_pods::PART_OF;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec,
@@ -124,7 +124,7 @@ pub fn node(mut node: Node) -> Node {
     node
 }
 
-/// A Service with only its owners, its ports, and what [`CountedService::of`](drydock_drain::services::CountedService::of) reads.
+/// A Service with only its owners, its ports, and what [`CountedService::of`](drydock_drain::pods::services::CountedService::of) reads.
 #[must_use]
 pub fn service(service: Service) -> Service {
     Service {

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::names::{MAX_NAME_BYTES, sanitized};
+use drydock_drain::pods::{self, operators, pod_fields};
 use drydock_drain::surge::{
     self, ArgoRollout, NoSurgeReason, PodChoice, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode,
     SurgeOptIn, TemplateFacts, WorkloadList,
 };
-use drydock_drain::{budgets, operators, pod_fields, pods, role, shell};
+use drydock_drain::text::names::{MAX_NAME_BYTES, sanitized};
+use drydock_drain::text::shell;
+use drydock_drain::{budgets, role};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec, Service};

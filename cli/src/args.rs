@@ -1,9 +1,11 @@
 //! The command line.
 
 mod check;
+mod duration;
 mod flags;
 mod gates;
 mod options;
+mod plan;
 mod rollout;
 mod trigger;
 mod window;
@@ -15,6 +17,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 pub use self::check::{CheckFlags, FailOn};
+use self::duration::parse_duration;
 pub(crate) use self::flags::node_name;
 pub use self::flags::{DryRunFlag, Format, NodesFlags, WaitFlags};
 pub(crate) use self::options::COMPATIBLE_TTL_SECONDS;
@@ -22,7 +25,6 @@ pub use self::options::{DrainOptions, KubectlFlags};
 pub use self::rollout::{RolloutCommand, RolloutStatusFlags, RolloutTarget, StartFlags};
 use crate::bool_flag::BoolFlag as _;
 use crate::connection::ConnectionFlags;
-use crate::duration::parse_duration;
 
 /// Drains nodes, shows progress, and explains what blocks an eviction.
 ///

@@ -1,6 +1,6 @@
 //! The names of Drydock's components, and accessors for their pods: their image, flags and start time.
 
-use drydock_drain::pod_fields::label;
+use drydock_drain::pods::pod_fields::label;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 

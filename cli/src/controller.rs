@@ -1,7 +1,7 @@
 //! Whether Drydock's controller is running, judged by its Lease and its pods. Pure functions over objects.
 
-pub use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
+pub use drydock_drain::text::hints::{CONTROLLER_DOWN, DOCTOR};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;

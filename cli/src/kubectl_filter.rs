@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, PodPolicy, PodType};
 use drydock_drain::plan::Protection;
-use drydock_drain::pod_fields;
-use drydock_drain::pods::PodProfile;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 

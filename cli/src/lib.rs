@@ -7,7 +7,7 @@
 //! ```text
 //! args ──▶ commands ──▶ cluster, wait ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ progress, standing, table, terminal, … (pure: objects in, text or data out)
+//!              └──▶ progress, display, terminal, … (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it uses only the cluster's public APIs, so every change that it makes there can also be made
@@ -23,8 +23,7 @@ mod components;
 mod concurrent;
 pub mod connection;
 pub mod controller;
-mod data_loss;
-mod duration;
+mod display;
 pub mod error;
 #[cfg(test)]
 mod golden;
@@ -35,21 +34,15 @@ mod node_state;
 #[cfg(test)]
 #[path = "../../connect/src/objects/odd_values.rs"]
 mod odd_values;
-mod other_drains;
 mod output;
-mod plan;
 pub mod progress;
 mod restored;
-mod rollout_counts;
 mod same_cluster;
 mod selectors;
-mod standing;
-mod table;
 pub mod terminal;
 mod transport;
 mod trigger;
 mod unread;
-mod unreadable;
 mod wait;
 
 use std::ffi::OsString;

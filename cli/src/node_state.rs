@@ -1,8 +1,8 @@
 //! Whether a node is cordoned, and which NodeMaintenances select it or keep it cordoned. Pure functions.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
-use drydock_drain::node_release::{Mark, release, released_from};
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::maintenance::node_release::{Mark, release, released_from};
 pub(crate) use drydock_drain::nodes::is_cordoned;
 use k8s_openapi::api::core::v1::Node;
 

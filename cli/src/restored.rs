@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::maintenance::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 

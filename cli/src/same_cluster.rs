@@ -1,7 +1,7 @@
 //! Adds the user's connection flags to the commands that the plugin suggests, so that they reach the same cluster as the same
 //! user.
 
-use drydock_drain::shell::{quoted, words};
+use drydock_drain::text::shell::{quoted, words};
 
 /// Stands for a Helm context that the user has to choose. Helm rejects it, so the command cannot reach a wrong cluster.
 const UNKNOWN_CONTEXT: &str = "<CONTEXT>";

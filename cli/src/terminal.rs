@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal as _, Write as _};
 
-pub use drydock_drain::shell::quoted;
+pub use drydock_drain::text::shell::quoted;
 use terminal_size::{Height, Width, terminal_size_of};
 use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 

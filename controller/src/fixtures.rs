@@ -5,7 +5,7 @@ pub(crate) mod obstacles;
 
 use std::sync::{Arc, Mutex};
 
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_machinery::clock::{Clock, ManualClock};
 use drydock_machinery::names::AllowedNames;
 use http::{Request, Response};

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::names::truncated;
+use crate::text::names::truncated;
 
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]

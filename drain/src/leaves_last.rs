@@ -17,15 +17,15 @@ use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::anti_affinity::AntiAffinity;
-use crate::karpenter::node_pool;
-use crate::names::truncated;
-use crate::node_criteria::NodeCriteria;
+use crate::autoscalers::karpenter::node_pool;
 use crate::node_drain::deadlines::DrainDeadlines;
 use crate::nodes::is_cordoned;
 use crate::phrases;
+use crate::placement::anti_affinity::AntiAffinity;
 use crate::placement::is_node_ready;
+use crate::placement::node_criteria::NodeCriteria;
 use crate::surge::selects_one_node;
+use crate::text::names::truncated;
 
 /// Why a pod is not surged if its pod affinity ties it to a pinned pod, as a clause.
 pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot move to another node";

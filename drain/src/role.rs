@@ -3,8 +3,8 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::owner::ReplicaSetOwner;
 use crate::pods::controller;
+use crate::pods::owner::ReplicaSetOwner;
 use crate::surge::has_detachment_metadata;
 
 /// Whether a Deployment or an Argo Rollout directly controls a pod that is not one of its replicas, such as a worker that a
@@ -18,7 +18,7 @@ pub fn is_worker_of_workload(pod: &ObjectMeta) -> bool {
 
 /// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service.
 ///
-/// `can_finish` says whether the pod's restart policy [lets it finish](crate::busy::can_finish). That alone does not make a task,
+/// `can_finish` says whether the pod's restart policy [lets it finish](crate::pods::busy::can_finish). That alone does not make a task,
 /// because some operators give such a policy to servers. `serves` says whether anything, such as a Service that selects the pod,
 /// shows that the pod is a server.
 pub fn is_task(pod: &ObjectMeta, can_finish: bool, serves: impl FnOnce() -> bool) -> bool {

@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD};
-use crate::names::sanitized;
 use crate::phrases::BRIDGE_PROBE_REPLY;
+use crate::text::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD};
+use crate::text::names::sanitized;
 
 /// A UID that no object has, for dry runs.
 pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drydock_connect::objects::Api;
-use drydock_drain::cordoned_label::correction;
+use drydock_drain::node_drain::cordoned_label::correction;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;

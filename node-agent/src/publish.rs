@@ -8,7 +8,7 @@ use std::time::Duration;
 use drydock_client::nodeagent::{
     DUTIES_ANNOTATION, Duty, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, STATIC_PODS_ANNOTATION,
 };
-use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION, Boot};
+use drydock_drain::nodes::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION, Boot};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
@@ -159,7 +159,7 @@ mod tests {
             ..Offer::default()
         };
         let node: Node = object(patch(&Node::default(), BOOT_ID, None, &offer, None).unwrap());
-        assert_eq!(drydock_drain::reboots::blocker(&node), Some("APT"));
+        assert_eq!(drydock_drain::nodes::reboots::blocker(&node), Some("APT"));
         assert!(node.annotations().contains_key(BOOT_ANNOTATION));
         assert_eq!(patch(&node, BOOT_ID, None, &offer, None), None);
         offer.duties.clear();

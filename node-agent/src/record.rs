@@ -1,8 +1,8 @@
 //! What the controller's annotation on a Node says about its maintenances. Pure.
 
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodType, Stage};
-pub(crate) use drydock_drain::node_record::RecordedMaintenance as Holder;
-use drydock_drain::node_record::{NodeRecord, is_under_maintenance, record};
+pub(crate) use drydock_drain::maintenance::node_record::RecordedMaintenance as Holder;
+use drydock_drain::maintenance::node_record::{NodeRecord, is_under_maintenance, record};
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pods::{PodProfile, is_static};
 use k8s_openapi::api::core::v1::{Node, Pod};

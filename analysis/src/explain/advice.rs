@@ -13,12 +13,13 @@ use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
-use drydock_drain::hints::{CONTROLLER_DOWN, hint};
-use drydock_drain::pods::{self, CordonBypass};
+use drydock_drain::pods::{self, CordonBypass, pod_fields};
 use drydock_drain::surge::Detachment;
 use drydock_drain::surge::ReplicaSetOwner;
-use drydock_drain::times::until;
-use drydock_drain::{budgets, phrases, pod_fields, shell};
+use drydock_drain::text::hints::{CONTROLLER_DOWN, hint};
+use drydock_drain::text::shell;
+use drydock_drain::text::times::until;
+use drydock_drain::{budgets, phrases};
 use serde_json::{Value, json};
 
 use super::replacement::{awaited_pod, for_changed_spec, retry_now};

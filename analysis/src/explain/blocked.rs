@@ -8,10 +8,10 @@ use drydock_client::evictionrequest::{
 use drydock_client::nodemaintenance::RESTORED;
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::{self, EvictionHealth};
-use drydock_drain::hints::CONTROLLER_DOWN;
 use drydock_drain::placement::is_node_ready;
-use drydock_drain::pod_fields;
-use drydock_drain::times::timestamp;
+use drydock_drain::pods::pod_fields;
+use drydock_drain::text::hints::CONTROLLER_DOWN;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use serde::Serialize;
 

@@ -3,9 +3,10 @@
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::{self, EvictionHealth, PdbVerdict};
-use drydock_drain::hints::DOCTOR;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{self, Detachment};
-use drydock_drain::{pod_fields, pods, shell};
+use drydock_drain::text::hints::DOCTOR;
+use drydock_drain::text::shell;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
@@ -165,7 +166,7 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
     let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
     let is_new = conditions.any(|one| {
         one.type_ == "DisruptionAllowed"
-            && drydock_drain::times::is_recent(one.last_transition_time.0, now, LONG_WAIT)
+            && drydock_drain::text::times::is_recent(one.last_transition_time.0, now, LONG_WAIT)
     });
     wait("the PDB lost a healthy pod only in the last few minutes, and a replacement may be on its way")
         .filter(|_| is_new && selected.iter().all(|one| pod_fields::is_ready(one)))

@@ -6,7 +6,7 @@ use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, EvictionRequestS
 use drydock_client::reason::Reason;
 use drydock_drain::hooks;
 use drydock_drain::node_drain::deadlines;
-use drydock_drain::times::{ago, timestamp};
+use drydock_drain::text::times::{ago, timestamp};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 

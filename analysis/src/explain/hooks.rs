@@ -4,7 +4,9 @@
 use std::collections::HashSet;
 
 use drydock_client::evictionhook::{EvictionHook, NAME_LABEL, Phase, hook_name};
-use drydock_drain::{hooks, pod_fields, pods, shell};
+use drydock_drain::hooks;
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::text::shell;
 
 use super::Facts;
 use super::hook_failure::HookFailure;

@@ -13,7 +13,7 @@ use drydock_client::evictionrequest::{
 use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::phrases;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use serde::Serialize;
 

@@ -5,9 +5,9 @@ use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::phrases::announced_end;
-use drydock_drain::plain_names;
 use drydock_drain::surge::TIMEOUT_ANNOTATION;
-use drydock_drain::times::until;
+use drydock_drain::text::plain_names;
+use drydock_drain::text::times::until;
 use jiff::Timestamp;
 
 use super::steps::{Advice, text_only};

@@ -40,10 +40,12 @@ use drydock_client::nodemaintenance::{
 use drydock_client::reason::Reason;
 use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::node_drain::deadlines;
-use drydock_drain::returned_pods::was_evicted_long_ago;
+use drydock_drain::phrases;
+use drydock_drain::pods::returned_pods::was_evicted_long_ago;
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::requests::taints;
 use drydock_drain::surge::{Detachment, SurgeMode, WorkloadList};
-use drydock_drain::times::timestamp;
-use drydock_drain::{phrases, pod_fields, pods, taints};
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -555,7 +557,8 @@ fn is_interceptor_running(request: &EvictionRequest) -> bool {
 fn requester_summaries(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<RequesterSummary> {
     // Read the preemptor from the request's preemption record, not from `spec.requesters`: the cancellation policy `Forbid` can
     // keep the preemptor out of that list, but its deadline still applies.
-    let preemption = drydock_drain::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
+    let preemption =
+        drydock_drain::requests::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
     let preemptor = preemption.map(|one| RequesterSummary {
         name: PREEMPTION_REQUESTER.to_owned(),
         maintenances: Vec::new(),

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::pods::PodProfile;
+use drydock_drain::budgets;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use drydock_drain::surge::controller_of;
-use drydock_drain::{budgets, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

@@ -4,13 +4,16 @@
 //! not list that interceptor.
 
 use drydock_client::reason::Reason;
-use drydock_drain::empty_dirs::likely_content;
-use drydock_drain::local_data::VolumeContent;
+use drydock_drain::autoscalers::karpenter;
+use drydock_drain::pods::empty_dirs::likely_content;
+use drydock_drain::pods::local_data::VolumeContent;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::{
     self, ALWAYS, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, NoSurgeReason, PodChoice, PodFacts,
     SURGE_ANNOTATION, SurgeMethod, SurgeMode, SurgeOptIn, Topology,
 };
-use drydock_drain::{budgets, karpenter, pod_fields, role, shell};
+use drydock_drain::text::shell;
+use drydock_drain::{budgets, role};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 

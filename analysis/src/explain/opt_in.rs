@@ -4,8 +4,8 @@
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::reason::Reason;
-use drydock_drain::shell;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
+use drydock_drain::text::shell;
 
 use super::steps::{Advice, text_only, with_command};
 use super::{Explanation, Facts, PodEvictionState};

@@ -2,13 +2,13 @@
 
 use drydock_client::nodemaintenance::{MAX_BLOCKERS, NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
 use drydock_client::reason::Reason;
-use drydock_drain::empty_dirs::EmptyDirs;
-use drydock_drain::hooks::ExpressionBudget;
+use drydock_drain::hooks::{ExpressionBudget, wait_hooks};
 use drydock_drain::interceptors::{self, DeclaredInterceptors, ProtectionLift, Rules};
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::maintenance::agent;
 use drydock_drain::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Protection};
-use drydock_drain::pods::{self, PodProfile};
-use drydock_drain::{agent, pod_fields, wait_hooks};
+use drydock_drain::pods::empty_dirs::EmptyDirs;
+use drydock_drain::pods::own_pods::PART_OF;
+use drydock_drain::pods::{self, PodProfile, pod_fields};
 use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
@@ -67,7 +67,9 @@ pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
     let has_agent = agent::stops(pod, facts.node, &facts.related.on_nodes)
         && !facts.request.is_some_and(agent::has_missed_request);
-    let has_gate = facts.node.is_some_and(drydock_drain::node_record::uses_gate);
+    let has_gate = facts
+        .node
+        .is_some_and(drydock_drain::maintenance::node_record::uses_gate);
     let under = |rules: DrainRules| {
         let rules = rules.with_gate(has_gate);
         let (check, message) = why_it_stays(pod, rules.treat(&PodProfile::of(pod)), has_agent)?;

@@ -3,8 +3,10 @@
 
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines;
+use drydock_drain::phrases;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::{Detachment, SURGE_ANNOTATION, controller_of};
-use drydock_drain::{phrases, pod_fields, shell};
+use drydock_drain::text::shell;
 use drydock_machinery::excerpt::cut;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Pod};

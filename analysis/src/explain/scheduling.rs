@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use drydock_drain::placement::{Pinned, Placement, Volumes, is_node_ready};
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{ClusterLayout, Constraints, HONOR_TAINTS, Topology};
-use drydock_drain::{pod_fields, pods};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;

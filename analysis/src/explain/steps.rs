@@ -1,6 +1,6 @@
 //! One step of the advice that `kubectl drydock explain` prints: a sentence, and often a command.
 
-use drydock_drain::shell::quoted;
+use drydock_drain::text::shell::quoted;
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;

@@ -1,8 +1,9 @@
 //! Advice for a pending pod that preempts other pods, its *victims*. The advice names the victims that the pod is waiting for.
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::preemption::{Preemption, nominated_node};
-use drydock_drain::{pod_fields, shell};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::requests::preemption::{Preemption, nominated_node};
+use drydock_drain::text::shell;
 
 use super::Facts;
 use super::steps::{Advice, text_only, with_command};

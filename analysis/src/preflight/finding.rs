@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;

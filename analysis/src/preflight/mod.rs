@@ -24,7 +24,7 @@ mod simulation;
 use std::collections::BTreeMap;
 
 use drydock_drain::plan::DrainRules;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use jiff::Timestamp;
 
 use self::check::resized;

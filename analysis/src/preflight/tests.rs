@@ -401,7 +401,7 @@ fn a_daemon_set_pod_that_tolerates_everything_leaves_only_with_the_gate_and_its_
     let agent = scene("a")
         .owned_by("DaemonSet")
         .with("pods.0.spec.tolerations", json!([{"operator": "Exists"}]));
-    let consent = json!({drydock_drain::scheduling_gate::DRAIN_ANNOTATION: "true"});
+    let consent = json!({drydock_drain::pods::scheduling_gate::DRAIN_ANNOTATION: "true"});
     let willing = agent.with("pods.0.metadata.annotations", consent);
     agent.with("gate", true).finds("DaemonSetPod");
     willing.finds("DaemonSetPod");
@@ -494,7 +494,7 @@ fn options_decide_which_pods_stay_or_block() {
         .says("would be lost: a. ")
         .with(
             "pods.0.metadata.annotations",
-            json!({drydock_drain::empty_dirs::DISPOSABLE_VOLUMES: "a"}),
+            json!({drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES: "a"}),
         )
         .finds("?Job ScratchVolume");
     agent.with("spec.daemonSetPods", "Ignore").finds("DaemonSetPod");

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::enabled::{EnabledPlugins, PluginName};
-use super::hook_access::HookLimits;
+use super::permissions::hook_access::HookLimits;
 use super::webhook::WebhookCredentials;
 
 const API_VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];

@@ -17,19 +17,18 @@
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
 //! - [`namespace_records`]: removes the objects that a deleted namespace has left, so that a new namespace of the same name does
 //!   not inherit them;
-//! - [`agent_access`]: a node agent writes only what concerns its own node;
-//! - [`target_access`]: writing an EvictionRequest, except its status, requires permission to delete its pod;
-//! - [`status_access`]: changing an EvictionRequest's status requires the RBAC verb `intercept` or `coordinate`;
-//! - [`owner_references`], if enabled: changing owner references requires the same permissions as in kube-apiserver;
-//! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
-//! - [`rollout_access`]: changing the spec of a NodeRollout requires the permissions to do the rollout's work by hand;
-//! - [`wildcard_access`]: a role for all resources of the API group, as for Leases, gives no power over pods or nodes;
+//! - [`permissions::agent_access`]: a node agent writes only what concerns its own node;
+//! - [`permissions::target_access`]: writing an EvictionRequest, except its status, requires permission to delete its pod;
+//! - [`permissions::status_access`]: changing an EvictionRequest's status requires the RBAC verb `intercept` or `coordinate`;
+//! - [`permissions::owner_references`], if enabled: changing owner references requires the same permissions as in kube-apiserver;
+//! - [`permissions::node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
+//! - [`permissions::rollout_access`]: changing the spec of a NodeRollout requires the permissions to do the rollout's work by hand;
+//! - [`permissions::wildcard_access`]: a role for all resources of the API group, as for Leases, gives no power over pods or nodes;
 //! - [`topology_keys`]: warns about a `topologyKey` that is not a label of any node;
-//! - [`hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
+//! - [`permissions::hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
 //! - [`target_lookup`], last: an EvictionRequest that is created in an older API version, or as an Evacuation, must name an
 //!   existing pod, and gets its interceptors ([`pod_interceptors`], from [`stored_rules`]).
 
-mod agent_access;
 pub mod attributes;
 pub mod cluster_policy;
 pub mod compiled;
@@ -38,24 +37,18 @@ mod configuration;
 #[cfg(test)]
 mod creation;
 mod enabled;
-mod hook_access;
 pub mod matching;
 mod namespace_lifecycle;
 mod namespace_records;
-mod node_access;
-mod owner_references;
+mod permissions;
 pub mod plugin;
 mod pod_interceptors;
 pub mod policy;
-mod rollout_access;
 mod rule;
-mod status_access;
 mod stored_rules;
-mod target_access;
 mod target_lookup;
 mod topology_keys;
 pub mod webhook;
-mod wildcard_access;
 
 use std::sync::{Arc, OnceLock};
 
@@ -64,13 +57,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use self::agent_access::{AgentAccess, RemainingChecks};
 use self::cluster_policy::ClusterPolicy;
 pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
-use self::hook_access::HookAccess;
-pub use self::hook_access::HookLimits;
 pub use self::namespace_records::{NamespaceGuard, NamespaceRecords, restored_record};
+use self::permissions::agent_access::{AgentAccess, RemainingChecks};
+use self::permissions::hook_access::HookAccess;
+pub use self::permissions::hook_access::HookLimits;
+use self::permissions::{node_access, rollout_access, status_access, target_access, wildcard_access};
 pub use self::pod_interceptors::InterceptorRules;
 use self::rule::{AdmissionRule, Permission, PermissionChecker, WILDCARD_NOTE};
 pub use self::stored_rules::StoredInterceptorRules;

@@ -2,7 +2,7 @@
 //! does not exist. The new EvictionRequest lists the pod's interceptors from the start, unless only the controller can determine
 //! them.
 //!
-//! This runs after the permission checks, including [`super::target_access`], so the response reveals nothing to a user who may
+//! This runs after the permission checks, including [`super::permissions::target_access`], so the response reveals nothing to a user who may
 //! not delete the pod.
 
 use std::sync::{Arc, OnceLock};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::metrics::CacheMetrics;
-use super::object::Extract;
+use super::objects::object::Extract;
 
 /// The resource that a cache holds, and the cache's settings.
 #[derive(Clone)]

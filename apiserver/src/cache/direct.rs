@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drydock_storage::{At, Corrupted, Key, KeyRange, Page as ScanPage, Store, StoreError};
 
 use super::error::ReadError;
-use super::object::CachedObject;
+use super::objects::object::CachedObject;
 use super::parts::CacheParts;
 use super::snapshot::{ListQuery, Page, SnapshotObjects};
 use crate::request::freshness::{Freshness, ListState};

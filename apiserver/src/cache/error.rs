@@ -6,7 +6,7 @@ use std::time::Duration;
 use drydock_storage::{Key, Revision, StoreError};
 use thiserror::Error;
 
-use super::encode_once::EncodeError;
+use super::events::encode_once::EncodeError;
 
 /// Why a get, list or watch was refused before it began.
 #[derive(Debug, Error)]

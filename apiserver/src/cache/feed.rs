@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::consistency;
-use super::history::CacheEvent;
+use super::events::history::CacheEvent;
+use super::events::watch_class::WatchClass;
 use super::parts::CacheParts;
 use super::root::Root;
-use super::watch_class::WatchClass;
 
 /// The most events that are applied before a new root is published.
 const MAX_BATCH_EVENTS: usize = 512;

@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
-use super::encode_once::WatchKind;
+use super::events::encode_once::WatchKind;
 
 type Gauges = Family<ResourceLabel, Gauge>;
 type Counters<L = ResourceLabel> = Family<L, Counter>;

@@ -4,9 +4,9 @@ use drydock_storage::{Revision, Store};
 
 use super::config::{CacheConfig, CacheLimits};
 use super::error::ReadError;
-use super::event_logs::EventLogs;
+use super::events::event_logs::EventLogs;
+use super::events::open_watches::OpenWatches;
 use super::metrics::{CheckResult, ResourceMetrics};
-use super::open_watches::OpenWatches;
 use super::published::PublishedRoots;
 use super::repairs::RepairRequests;
 use super::replay_limiter::ReplayLimiter;

@@ -24,7 +24,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 
 /// Provides the snapshots for the gets, lists and watches of one cache.
-pub(super) struct CacheReader<S: Store> {
+pub(crate) struct CacheReader<S: Store> {
     parts: Arc<CacheParts<S>>,
     /// Limits how many past states are read from the store at once.
     load_permits: Semaphore,

@@ -1,6 +1,6 @@
 //! A *root* is a snapshot of the watch cache: all objects of a resource and their index, at one revision.
 //!
-//! Roots never change once they are published. Roots share the tree nodes that are unchanged between them; see [`super::tree`].
+//! Roots never change once they are published. Roots share the tree nodes that are unchanged between them; see [`super::objects::tree`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::sync::Arc;
 use drydock_storage::{Key, Revision, StoreError, Unread};
 
 use super::error::ReadError;
-use super::index::Index;
-use super::object::CachedObject;
-use super::selection::Selection;
-use super::tree::Tree;
+use super::objects::index::Index;
+use super::objects::object::CachedObject;
+use super::objects::selection::Selection;
+use super::objects::tree::Tree;
 
 /// An error about undecryptable values names at most this many keys.
 const MAX_KEYS_NAMED: usize = 100;
@@ -141,8 +141,8 @@ mod tests {
     use bytes::Bytes;
     use drydock_storage::{Entry, Value};
 
-    use super::super::object::SelectableAttributes;
     use super::*;
+    use crate::cache::objects::object::SelectableAttributes;
 
     /// Regression test: an object whose value is corrupt now was absent or intact at an earlier revision. The state at that
     /// revision must be readable.

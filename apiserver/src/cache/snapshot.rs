@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use drydock_storage::{Key, Revision, StoreError};
 
 use super::error::ReadError;
-use super::index::Candidates;
 use super::lock::lock;
-use super::object::CachedObject;
+use super::objects::index::Candidates;
+use super::objects::object::CachedObject;
+use super::objects::selection::Selection;
+use super::objects::tree::{Cursor, Tree};
 use super::past::PastRoots;
 use super::root::Root;
-use super::selection::Selection;
-use super::tree::{Cursor, Tree};
 
 /// What a list asks for.
 #[derive(Debug, Clone)]

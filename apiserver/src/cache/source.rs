@@ -8,9 +8,9 @@ use drydock_storage::{
 };
 
 use super::config::CacheConfig;
-use super::object::{CachedObject, Extract};
+use super::objects::object::{CachedObject, Extract};
+use super::objects::tree::Builder;
 use super::root::Root;
-use super::tree::Builder;
 
 /// The page size for loading the cache from the store, and for comparing the two. It is large because each page after the first
 /// reads a past revision, which costs the RocksDB store more than a current read.

@@ -19,12 +19,12 @@ use super::config::CacheConfig;
 use super::direct;
 use super::error::ReadError;
 use super::feed::Feeder;
-use super::object::CachedObject;
+use super::objects::object::CachedObject;
+use super::objects::tree::Usage;
 use super::parts::CacheParts;
 use super::reads::CacheReader;
 use super::snapshot::{ListQuery, Page};
-use super::tree::Usage;
-use super::watcher::{WatchRequest, Watcher};
+use super::watch::watcher::{WatchRequest, Watcher};
 use crate::request::freshness::{Freshness, ListState};
 
 /// The cache of one resource. Clones refer to the same cache.

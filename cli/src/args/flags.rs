@@ -8,8 +8,8 @@ use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
 
 use crate::api::DryRun;
+use crate::args::duration::parse_duration;
 use crate::bool_flag::BoolFlag as _;
-use crate::duration::parse_duration;
 use crate::error::Error;
 use crate::selectors;
 

@@ -11,10 +11,10 @@ use drydock_client::nodemaintenance::{
     DaemonSetPods, ENTRY_TIMEOUT_SECONDS, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
 };
 
+use crate::args::duration::seconds;
+use crate::args::plan::read_plan;
 use crate::bool_flag::BoolFlag as _;
-use crate::duration::seconds;
 use crate::error::Error;
-use crate::plan::read_plan;
 use crate::selectors;
 
 /// How long the maintenances of `cordon` and of a compatible drain are kept after they complete. Scripts that were written for

@@ -16,8 +16,8 @@ use super::options::DrainOptions;
 use super::trigger::{TriggerFlags, limit};
 use super::window::window;
 use crate::api::typed;
+use crate::args::duration::{parse_duration, seconds};
 use crate::bool_flag::BoolFlag as _;
-use crate::duration::{parse_duration, seconds};
 use crate::error::Error;
 
 /// A command for rollouts.

@@ -3,10 +3,11 @@
 
 use drydock_analysis::preflight::ClusterFacts;
 use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting};
-use drydock_drain::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use drydock_drain::pods::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use drydock_drain::pods::pod_fields;
 use drydock_drain::self_test::BridgeFailure;
+use drydock_drain::stand_in;
 use drydock_drain::webhooks::AdmissionWebhook;
-use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
 use drydock_machinery::selector::Selector;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::node_drain::{OtherDrain, RemainingPods};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::{installation, read};
 use crate::api::Session;
-use crate::other_drains::{describe, has_to_leave, marked_nodes, remedy};
+use crate::display::other_drains::{describe, has_to_leave, marked_nodes, remedy};
 use crate::terminal::note;
 
 /// For each of these nodes whose drain `is_meant`, printable lines that say who drains the node and how to stop that. `None` if

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 
 use drydock_analysis::trim;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
-use drydock_drain::hooks::ExpressionBudget;
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
-use drydock_drain::pods::PodProfile;
-use drydock_drain::{pod_fields, wait_hooks};
+use drydock_drain::hooks::{ExpressionBudget, wait_hooks};
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
@@ -20,9 +19,9 @@ use serde::de::DeserializeOwned;
 use crate::api::Session;
 use crate::args::NodesFlags;
 use crate::concurrent::{each, try_each, try_flat};
+use crate::display::other_drains::{PodsLeft, has_to_leave};
 use crate::error::Error;
 use crate::node_state::is_active_on;
-use crate::other_drains::{PodsLeft, has_to_leave};
 use crate::restored;
 use crate::terminal::note;
 
@@ -168,7 +167,10 @@ pub(crate) async fn node_names_of(
 
 /// The PDBs in the namespaces of these pods. PDBs that the user may not read are silently omitted.
 pub(crate) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
-    let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
+    let namespaces: BTreeSet<&str> = pods
+        .iter()
+        .map(drydock_drain::pods::pod_fields::namespace)
+        .collect();
     try_flat(namespaces, async |namespace| {
         match session
             .list_trimmed(Some(namespace), &ListParams::default(), Some)

@@ -11,7 +11,7 @@ use drydock_analysis::preflight::Webhook;
 use drydock_analysis::trim;
 use drydock_analysis::workloads::{WorkloadSummary, Workloads};
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
+use drydock_drain::pods::scheduling_gate::LEASE_ANNOTATION;
 use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode, WorkloadList};
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::admissionregistration::v1::{

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{JOB_ANNOTATION, NAME_LABEL, UID_LABEL};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::rollout::{ExecState, PodProgress};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

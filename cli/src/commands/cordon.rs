@@ -2,7 +2,7 @@
 //! controller cordon the node, so the user needs no permission to patch nodes.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
-use drydock_drain::hints::BEFORE_RELEASE;
+use drydock_drain::text::hints::BEFORE_RELEASE;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;

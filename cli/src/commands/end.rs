@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_drain::{OtherDrain, drainer_name, is_drained_by_other};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;

@@ -7,7 +7,7 @@ use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::requester::Requester;
 use drydock_connect::objects::Api;
 use drydock_connect::objects::repairing_client;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};

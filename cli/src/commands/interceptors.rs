@@ -7,9 +7,10 @@ use drydock_analysis::preflight::{
 };
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::hooks;
 use drydock_drain::interceptors::Interceptor;
-use drydock_drain::times::ago;
-use drydock_drain::{hooks, pod_fields};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::text::times::ago;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -20,9 +21,9 @@ use super::evict::strip_kind_prefix;
 use crate::api::Session;
 use crate::args::{Format, PodFlags};
 use crate::cluster::tolerant_reader::TolerantReader;
+use crate::display::table::table;
 use crate::error::Error;
 use crate::output::{counted, print_as_or};
-use crate::table::table;
 use crate::terminal::{note, printable};
 use crate::wait::repeat::{WatchState, repeat};
 

@@ -7,12 +7,14 @@
 use std::slice::from_ref;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_drain::hints::BEFORE_RELEASE;
-use drydock_drain::node_conditions;
-use drydock_drain::node_release::{self, Mark, released_from};
+use drydock_drain::autoscalers::scale_down;
+use drydock_drain::maintenance::node_record;
+use drydock_drain::maintenance::node_release::{self, Mark, released_from};
+use drydock_drain::nodes::node_conditions;
+use drydock_drain::pods::{pod_fields, scheduling_gate};
 use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_drain::surge::{self, DETACHED_KEY, Detachment};
-use drydock_drain::{node_record, pod_fields, scale_down, scheduling_gate};
+use drydock_drain::text::hints::BEFORE_RELEASE;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -8,7 +8,7 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::phrases;
-use drydock_drain::plain_names;
+use drydock_drain::text::plain_names;
 
 use super::{ActiveInterceptor, DrainBlocker, DrainSnapshot, NodeProgress, is_routine};
 use crate::output::counted;

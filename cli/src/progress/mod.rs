@@ -21,14 +21,12 @@ use drydock_client::nodemaintenance::{
     Blocker, DRAINED, MAX_BLOCKERS, NodeMaintenance, NodeMaintenanceStatus, OWN_POD, RELEASED, Stage,
 };
 use drydock_client::reason::Reason;
-use drydock_drain::agent;
-use drydock_drain::hints::hint;
-use drydock_drain::node_record;
+use drydock_drain::maintenance::{agent, node_record};
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::plan::DrainRules;
-use drydock_drain::pod_fields;
-use drydock_drain::pods::{PodProfile, is_daemon_set_pod};
-use drydock_drain::times::timestamp;
+use drydock_drain::pods::{PodProfile, is_daemon_set_pod, pod_fields};
+use drydock_drain::text::hints::hint;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;

@@ -2,8 +2,8 @@
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::plain_names;
-use drydock_drain::times::{ago, seconds, until};
+use drydock_drain::text::plain_names;
+use drydock_drain::text::times::{ago, seconds, until};
 use jiff::Timestamp;
 
 use super::history::{Pace, ProgressHistory};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory as _, Parser, ValueEnum};
 use drydock_connect::flags::{self, List, items};
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_machinery::field_error::FieldPath;
 use drydock_machinery::names::AllowedNames;
 

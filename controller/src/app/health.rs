@@ -139,7 +139,7 @@ mod tests {
     use crate::cache::watch_metrics::WatchFailures;
     use crate::fixtures::{clock_at, empty_stores};
     use crate::runtime::access::tests::host;
-    use crate::runtime::watch_health::READY_GRACE;
+    use crate::runtime::informer::watch_health::READY_GRACE;
 
     #[tokio::test(start_paused = true)]
     async fn process_whose_watch_fails_is_not_ready_and_names_it() {

@@ -18,9 +18,9 @@ use crate::cache::context::Context;
 use crate::cache::own_pod::OwnPod;
 use crate::cache::stores::Stores;
 use crate::registry::Task;
+use crate::runtime::informer::watch_health::{READY_GRACE, WatchFailure};
 use crate::runtime::leader::{Election, LeadershipEnd};
 use crate::runtime::lease_fence::LeaseFence;
-use crate::runtime::watch_health::{READY_GRACE, WatchFailure};
 use crate::runtime::work_queue;
 
 /// How long a former leader with a webhook delays its exit while kube-apiserver does not answer. The delay is limited because the

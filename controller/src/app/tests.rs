@@ -21,7 +21,7 @@ use crate::integrations::bridge;
 use crate::integrations::descheduler::nominations;
 use crate::registry::{Register, Registry};
 use crate::runtime::api::Clients;
-use crate::runtime::watch_health::READY_GRACE;
+use crate::runtime::informer::watch_health::READY_GRACE;
 use crate::runtime::work_queue::Outcome;
 
 fn registered(clients: &Clients, flags: &[&str]) -> Registry {

@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_machinery::clock::Clock;
 use kube::Resource;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drydock_machinery::selector::Selector;
 
 use super::pod::Pod;
-use crate::runtime::store_view::View;
+use crate::runtime::informer::store_view::View;
 
 /// How many counts are cached. Recomputing a dropped count costs a pass over the pods of its namespace.
 const MAX_COUNTS: usize = 256;

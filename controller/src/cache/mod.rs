@@ -1,8 +1,6 @@
 //! The in-memory caches of watched objects, trimmed to what controllers read, and the lookups on them.
 
-pub mod affinity;
 pub mod availability;
-mod containers;
 pub mod context;
 pub mod decoding;
 mod healthy_pods;
@@ -16,13 +14,10 @@ pub(crate) mod own_pod;
 mod owners;
 mod placement;
 pub mod pod;
-pub mod pod_condition;
 pub mod pod_groups;
 pub(crate) mod related;
 pub mod request;
 pub(crate) mod returned_pods;
-pub mod run_times;
-pub mod scheduling;
 pub mod selectors;
 pub(crate) mod server_pods;
 pub mod stores;

@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::hooks::HookEvaluation;
-use drydock_drain::wait_hooks;
+use drydock_drain::hooks::{HookEvaluation, wait_hooks};
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 use kube::ResourceExt as _;
 use serde_json::Value;

@@ -18,13 +18,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use drydock_drain::node_criteria::NodeCriteria;
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::placement::is_node_ready;
+use drydock_drain::placement::node_criteria::NodeCriteria;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use crate::runtime::store_view::View;
+use crate::runtime::informer::store_view::View;
 
 /// For how many sets of label keys the groups are cached. Rebuilding a dropped grouping costs a pass over the nodes.
 const MAX_GROUPINGS: usize = 32;

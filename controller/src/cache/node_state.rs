@@ -7,10 +7,12 @@
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
 };
-use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
-pub use drydock_drain::node_record::{NodeRecord, RecordedMaintenance, is_under_maintenance, record};
+use drydock_drain::autoscalers::scale_down::ScaleDownProtector;
+pub use drydock_drain::maintenance::node_record::{
+    NodeRecord, RecordedMaintenance, is_under_maintenance, record,
+};
 use drydock_drain::nodes::is_cordoned;
-use drydock_drain::scale_down::ScaleDownProtector;
+use drydock_drain::nodes::load_balancers::{exclusion_changes, is_excluded};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
 

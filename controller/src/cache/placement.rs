@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use drydock_drain::node_criteria::NodeCriteria;
+use drydock_drain::placement::node_criteria::NodeCriteria;
 use drydock_drain::surge::{ClusterLayout, Constraints, ReplicaSetOwner, Topology};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Node, PodAffinityTerm};
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Node, PodAffinityTerm};
 use super::node_groups::{NodeGroups, is_schedulable, name};
 use super::pod::Pod;
 use super::stores::Stores;
-use crate::runtime::store_index::Term;
+use crate::runtime::informer::store_index::Term;
 
 impl Stores {
     fn sample_nodes(&self, criteria: &NodeCriteria<'_>) -> Vec<Arc<Node>> {

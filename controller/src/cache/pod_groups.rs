@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use drydock_connect::objects::Api;
-use drydock_drain::groups::{VERSIONS, is_disrupted_together};
+use drydock_drain::pods::groups::{VERSIONS, is_disrupted_together};
 use kube::Client;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 

@@ -12,8 +12,8 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::DRAIN_TAINT;
 use drydock_drain::hooks::{self, EvictionRanking, slots, target};
 use drydock_drain::interceptors::ProtectionLift;
-use drydock_drain::node_conditions::{self, DRAINED};
 use drydock_drain::node_drain::is_being_drained;
+use drydock_drain::nodes::node_conditions::{self, DRAINED};
 use drydock_drain::surge::controller_of;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -24,7 +24,7 @@ use super::hooks::{job_of, may_match};
 use super::node_groups::is_schedulable;
 use super::pod::Pod;
 use super::stores::Stores;
-use crate::runtime::store_index::{Indexed, Term};
+use crate::runtime::informer::store_index::{Indexed, Term};
 
 /// The index key of a PDB or hook whose selector cannot be indexed by a label. Such a selector is checked against every pod of its
 /// namespace.

@@ -14,9 +14,9 @@ use drydock_client::evictionrequest::{
     PREEMPTION_REQUESTER, RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
 };
 use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
-use drydock_drain::preemption::PREEMPTION_ANNOTATION;
-use drydock_drain::request_labels;
-use drydock_drain::taints::TAINT_ANNOTATION;
+use drydock_drain::requests::preemption::PREEMPTION_ANNOTATION;
+use drydock_drain::requests::request_labels;
+use drydock_drain::requests::taints::TAINT_ANNOTATION;
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;

@@ -1,5 +1,5 @@
 //! Checks whether a pod really exists when it is still in the cache after its eviction. The cache may just lag, or a restore of
-//! etcd may have [brought the pod back](drydock_drain::returned_pods).
+//! etcd may have [brought the pod back](drydock_drain::pods::returned_pods).
 
 use drydock_connect::objects::Api;
 use kube::Client;

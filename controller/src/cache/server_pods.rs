@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use drydock_drain::node_drain::is_being_drained;
-use drydock_drain::times;
+use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::pod::Pod;
 use super::stores::{Stores, is_ready};
-use crate::runtime::store_index::Term;
+use crate::runtime::informer::store_index::Term;
 
 /// The label `app.kubernetes.io/name` of the server's pods.
 pub(crate) const SERVER: &str = "drydock-apiserver";

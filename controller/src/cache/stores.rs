@@ -16,14 +16,13 @@ use drydock_client::metadata::Lean;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_ANNOTATION_PREFIX};
-use drydock_drain::agent::Agent;
-use drydock_drain::node_conditions;
+use drydock_drain::autoscalers::scale_down;
+use drydock_drain::maintenance::agent::Agent;
 use drydock_drain::node_drain::{cordon_fields, preemption_condition};
-use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::nodes::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
+use drydock_drain::nodes::{BRIDGED_DRAIN_ANNOTATION, node_conditions};
 pub use drydock_drain::placement::is_node_ready as is_ready;
-use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
-use drydock_drain::scale_down;
+use drydock_drain::pods::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::{
     Namespace, Node, NodeCondition, NodeSpec, NodeStatus, Service, ServiceSpec,
 };
@@ -43,10 +42,10 @@ use crate::cache::request;
 use crate::cache::selectors::Selectors;
 use crate::cache::unfit::Unfit;
 use crate::runtime::api::Clients;
+use crate::runtime::informer::recovery::{ServerRecovery, WatchImportance};
+use crate::runtime::informer::watch_health::WatchFailure;
 use crate::runtime::informer::{Informer, Object, Store, Watch};
-use crate::runtime::recovery::{ServerRecovery, WatchImportance};
 use crate::runtime::sync::lock;
-use crate::runtime::watch_health::WatchFailure;
 
 /// How often to check whether the initial lists are complete.
 const SYNC_POLL: Duration = Duration::from_millis(50);
@@ -482,12 +481,11 @@ fn trim_namespace(namespace: &mut Namespace) {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use tokio::time::advance;
 
     use super::*;
     use crate::fixtures::empty_stores;
-    use crate::runtime::watch_health::READY_GRACE;
-    use crate::runtime::watch_health::RETRY_WINDOW;
-    use tokio::time::advance;
+    use crate::runtime::informer::watch_health::{READY_GRACE, RETRY_WINDOW};
 
     #[tokio::test(start_paused = true)]
     async fn a_watch_has_failed_for_its_bound_only_if_it_still_fails_then() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use drydock_drain::history::{
     AffectedWorkload, AvailabilityTracker, DrainedNode, IndirectLoss, Outcome, WorkloadRef,
 };
-use drydock_drain::times;
+use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::drained_nodes::DrainedNodes;

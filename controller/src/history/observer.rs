@@ -14,7 +14,7 @@ use drydock_drain::history::{
     PodObservation, PodOnNode, RecentHooks, WorkloadRef,
 };
 use drydock_drain::node_drain::is_being_drained;
-use drydock_drain::preemption::Preemption;
+use drydock_drain::requests::preemption::Preemption;
 use drydock_machinery::names::AllowedNames;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
@@ -29,7 +29,7 @@ use super::losses::ClusterSnapshot;
 use super::{metrics, services};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::PodCondition;
+use crate::cache::pod::pod_condition::PodCondition;
 use crate::cache::stores::{Stores, is_ready};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::HandOver;

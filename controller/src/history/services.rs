@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drydock_drain::history::{Endpoint, EndpointTracker};
-use drydock_drain::services::{CountedService, LabeledPod, counted_for};
+use drydock_drain::pods::services::{CountedService, LabeledPod, counted_for};
 use drydock_drain::surge::controller_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::Service;
 use super::leaving::{is_of_drydock, serves_only_its_node};
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
+use crate::runtime::informer::store_index::Term;
 use crate::runtime::informer::{Change, key_of};
-use crate::runtime::store_index::Term;
 
 /// How many Services an outage names. A tenant can put any number of them in front of one pod.
 const MAX_SERVICES: usize = 5;

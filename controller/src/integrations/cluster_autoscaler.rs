@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::Api;
+use drydock_drain::autoscalers::scale_up_delay;
 use drydock_drain::node_drain::drainer_of;
 use drydock_drain::node_drain::drainers::CLUSTER_AUTOSCALER;
-use drydock_drain::scale_up_delay;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 

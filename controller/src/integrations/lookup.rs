@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{EVICTION_BRIDGE_REQUESTER, EvictionRequest};
-use drydock_drain::agent;
+use drydock_drain::maintenance::agent;
 use drydock_drain::node_drain::deadlines::delays_eviction;
 use drydock_drain::pods::is_application_interceptor;
 use drydock_machinery::interceptors::TooManyInterceptors;

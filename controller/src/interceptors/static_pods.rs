@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::agent::INTERCEPTOR;
+use drydock_drain::maintenance::agent::INTERCEPTOR;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;

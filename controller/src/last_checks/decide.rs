@@ -20,9 +20,9 @@
 use std::fmt;
 
 use drydock_client::reason::Reason;
-use drydock_drain::busy::DoNotEvict;
 use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::phrases;
+use drydock_drain::pods::busy::DoNotEvict;
 use jiff::{SignedDuration, Timestamp};
 
 /// How often to recheck a blocked pod. Polling is needed because a change of a hook or of another pod does not always trigger

@@ -11,9 +11,9 @@ use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus, TA
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
 use drydock_drain::hooks::{self, EvictionRanking, slots};
 use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
-use drydock_drain::taints::{is_limited, requested_taint_key};
+use drydock_drain::pods::work::ContainerActivity;
+use drydock_drain::requests::taints::{is_limited, requested_taint_key};
 use drydock_drain::time_limit::{self, IDLE_INTERCEPTOR_TIME};
-use drydock_drain::work::ContainerActivity;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 

@@ -13,7 +13,7 @@ use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, H
 use drydock_drain::node_drain::{PAUSE, deadlines, is_being_drained};
 use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::surge::Detachment;
-use drydock_drain::times::plausible;
+use drydock_drain::text::times::plausible;
 use jiff::Timestamp;
 
 use super::caller::{idle_since, is_abandoned};

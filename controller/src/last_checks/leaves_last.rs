@@ -21,7 +21,7 @@ use drydock_drain::leaves_last::{
     DelayReason, DelayedNeighbor, LeavesLast, NodePin, has_required_affinity, stays_for,
 };
 use drydock_drain::node_drain::deadlines;
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::pods::own_pods::PART_OF;
 use drydock_drain::pods::workload;
 use jiff::Timestamp;
 use tokio::time::Instant;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
-use drydock_drain::empty_dirs::is_safe_to_evict;
 use drydock_drain::history::is_replica;
 use drydock_drain::interceptors::ProtectionLift;
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::plan::{self, DrainRules, PodTreatment};
+use drydock_drain::pods::empty_dirs::is_safe_to_evict;
 use drydock_drain::pods::{self, PodProfile};
 use drydock_drain::surge;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt;
 

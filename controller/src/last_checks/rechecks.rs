@@ -16,11 +16,11 @@ use std::sync::Arc;
 use drydock_client::evictionhook::{EvictionHook, hook_name, interceptor_name};
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::busy::DoNotEvict;
 use drydock_drain::hooks::{self, HookEvaluation, WaitState, slots};
 use drydock_drain::node_drain::{self, deadlines};
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::phrases::InterceptorOutcome;
+use drydock_drain::pods::busy::DoNotEvict;
 use drydock_drain::surge::{CAPACITY_WAIT, DEFAULT_TIMEOUT, Detachment};
 use drydock_drain::{plan, pods};
 use jiff::{SignedDuration, Timestamp};
@@ -489,7 +489,7 @@ mod tests {
     #[tokio::test]
     async fn without_a_surge_a_mark_counts_only_while_karpenter_drains_alone() {
         use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
-        use drydock_drain::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
+        use drydock_drain::pods::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
         let taints = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
         let joined_by =
             |name: &str| json!({"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}, {"name": name}]});

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drydock_client::evictionrequest::{IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
-use drydock_drain::busy::SAFE_TO_EVICT;
+use drydock_drain::pods::busy::SAFE_TO_EVICT;
 use drydock_drain::surge::DETACHED_KEY;
 use jiff::Timestamp;
 use serde_json::{Value, json};

@@ -17,9 +17,9 @@ use hyper::body::Incoming;
 use super::secret_paths::SecretPaths;
 use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::api::Clients;
+use crate::runtime::informer::watch_health::READY_GRACE;
 use crate::runtime::listener::Peer;
 use crate::runtime::sync::lock;
-use crate::runtime::watch_health::READY_GRACE;
 
 type Handler =
     Box<dyn Fn(Request<Incoming>, Peer) -> BoxFuture<'static, Response<Full<Bytes>>> + Send + Sync>;

@@ -6,8 +6,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
 use super::record::{DrainRecord, History};
+use crate::maintenance::node_record::record;
 use crate::node_drain::{drainer_name, signaled_at};
-use crate::node_record::record;
 
 /// How many maintenances a `DrainedNode` lists at most.
 const MAX_MAINTENANCES: usize = 4;

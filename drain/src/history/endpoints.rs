@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use jiff::Timestamp;
 
-use crate::services::{CountedService, LabeledPod};
+use crate::pods::services::{CountedService, LabeledPod};
 
 /// A pod that is ready, and neither terminating nor finished.
 #[derive(Debug, Clone, Copy)]

@@ -16,7 +16,7 @@ use super::occupancy::NodeOccupancy;
 use super::record::History;
 use crate::node_drain::drainers::{Drainer, UNKNOWN};
 use crate::node_drain::{Attempts, deadlines, drainer_of};
-use crate::times::timestamp;
+use crate::text::times::timestamp;
 
 /// How long a drain still counts as under way after its last activity, if its node has not returned to service. The time is long
 /// because the drainer may still be retrying: without the bridge, nothing records a rejected eviction.

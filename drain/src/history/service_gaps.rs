@@ -14,7 +14,7 @@ use super::outcome::{HookResult, PodOutcome};
 use super::record::{Harm, History, WorkloadEffect};
 use super::workload::WorkloadRef;
 use crate::pods::is_application_interceptor;
-use crate::times::timestamp;
+use crate::text::times::timestamp;
 
 /// For how many seconds after a completed hook another pod may end the gap.
 const HAND_OVER_SECONDS: i64 = 10;

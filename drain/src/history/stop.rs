@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::times;
+use crate::text::times;
 
 /// Records that a drainer has stopped, or may have, after the bridge delayed its evictions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

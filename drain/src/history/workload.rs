@@ -6,9 +6,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::{Deserialize, Serialize};
 
-use crate::names::{MAX_NAME_BYTES, sanitized};
-use crate::owner::ReplicaSetOwner;
-use crate::{operators, pods, role};
+use crate::pods::owner::ReplicaSetOwner;
+use crate::pods::{self, operators};
+use crate::role;
+use crate::text::names::{MAX_NAME_BYTES, sanitized};
 
 const POD: &str = "Pod";
 pub(super) const JOB: &str = "Job";

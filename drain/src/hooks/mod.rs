@@ -2,6 +2,7 @@
 //!
 //! A *hook* is an EvictionHook. Before a pod is evicted, a hook can wait, call the pod or run a Job. A hook can also limit how
 //! many of its pods are disrupted at once. Each such pod then occupies a *slot*, an entry in the hook's status.
+//! [`wait_hooks`] says how a hook that waits overrides a pod's do-not-evict annotation.
 
 mod evaluation;
 mod expression_budget;
@@ -9,6 +10,7 @@ pub mod group;
 mod ranking;
 pub mod target;
 mod wait;
+pub mod wait_hooks;
 
 use drydock_client::evictionhook::{
     ACCEPTED, EvictionHook, EvictionHookSpec, Phase, Slot, SlotCause, hook_name,
@@ -22,7 +24,7 @@ pub use self::expression_budget::ExpressionBudget;
 pub use self::ranking::{EvictionRank, EvictionRanking, REQUEST_ARRIVAL_WAIT};
 pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_without_limit};
 use crate::phrases::{self, InterceptorOutcome};
-use crate::{shell, times};
+use crate::text::{shell, times};
 
 /// At most this many pods with a slot are named in a sentence.
 const MAX_HOLDERS: usize = 5;

@@ -11,7 +11,7 @@ use super::drainers::{AWS_NOTICE, RetryBehavior};
 use super::signs::cordon_time;
 use super::{DrainEvidence, NodeDrain};
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
-use crate::times::is_far_future;
+use crate::text::times::is_far_future;
 
 /// A cordon counts as the start of a new drain only if its timestamp is more than this after a user's first attempt. The margin
 /// is needed because the timestamp can be later than the actual cordon.

@@ -3,12 +3,14 @@
 //!
 //! [`NodeDrain::of`] derives the drain from the Node, and from [`DrainEvidence`] that the caller looks up. The table in
 //! [`drainers`] describes the known drainers. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
-//! [`OtherDrain::of`] says whether another program is still at work.
+//! [`OtherDrain::of`] says whether another program is still at work, and [`cordoned_label`] keeps Drydock's controllers off
+//! such a node.
 //!
 //! A *notice* is a cloud provider's warning before it reclaims a spot instance. The *bridge* is our eviction webhook.
 
 mod activity;
 mod attempts;
+pub mod cordoned_label;
 pub mod deadlines;
 pub mod drainers;
 mod node_claim;
@@ -34,7 +36,7 @@ pub use self::signs::is_drainer_taint;
 pub use self::signs::{
     cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, preemption_condition,
 };
-use crate::times::{is_far_future, timestamp};
+use crate::text::times::{is_far_future, timestamp};
 
 /// The annotation on the controller's Lease that publishes the bridge's [`DeadlineSetting`], if one is configured.
 pub const DEADLINE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-deadline";
@@ -271,7 +273,7 @@ pub fn drainer_of(node: &Node) -> Option<&'static Drainer> {
 /// node's managed Kubernetes service (EKS, AKS or GKE).
 #[must_use]
 pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
-    if crate::karpenter::node_pool(node).is_some() {
+    if crate::autoscalers::karpenter::node_pool(node).is_some() {
         return Some(&drainers::KARPENTER);
     }
     let is_provider = |sign: &DrainSign| matches!(sign, DrainSign::CordonWithLabel(key) if signs::label(node, key).is_some());

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 
-use crate::karpenter::duration;
+use crate::autoscalers::karpenter::duration;
 
 /// The JSON pointer to the annotation with the time at which Karpenter ends the drain. When Karpenter repairs a node, it sets
 /// this annotation regardless of `spec.terminationGracePeriod`.

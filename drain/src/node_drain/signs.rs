@@ -9,9 +9,9 @@ use super::drainers::{
     AZURE_NOTICE_CONDITIONS, AZURE_OTHER_EVENTS, DRAINERS, DrainSign, OTHER_CLOUDS, PLANNED_DRAIN_MANAGERS,
     SPOT_LABELS,
 };
-use crate::node_record::is_under_maintenance;
+use crate::maintenance::node_record::is_under_maintenance;
 use crate::nodes::{AUTOSCALER_TAINT, is_cordoned};
-use crate::times::timestamp;
+use crate::text::times::timestamp;
 
 /// The taint that Kubernetes adds shortly after a cordon. See
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/nodelifecycle/node_lifecycle_controller.go>.

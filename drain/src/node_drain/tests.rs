@@ -5,7 +5,7 @@ use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::node_record::NodeRecord;
+use crate::maintenance::node_record::NodeRecord;
 use crate::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 
 mod activity;

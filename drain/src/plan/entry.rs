@@ -9,7 +9,7 @@ use drydock_machinery::selector::Selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
-use crate::busy::{DRAIN_LABEL, WAIT_COMPLETED};
+use crate::pods::busy::{DRAIN_LABEL, WAIT_COMPLETED};
 
 /// The value of [`DRAIN_LABEL`] that tells Cluster API not to evict a pod.
 ///

@@ -18,8 +18,7 @@ use drydock_machinery::selector::Selector;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::pods::PodProfile;
-
-pub use crate::busy::DRAIN_LABEL;
+pub use crate::pods::busy::DRAIN_LABEL;
 pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
 pub use protection::{OptionsOwner, Protection};
 
@@ -120,7 +119,7 @@ pub struct DrainRules {
     pub entries: Vec<PlanEntry>,
     /// The spec. Its node selector may be left out.
     pub spec: NodeMaintenanceSpec,
-    /// Whether the controller keeps evicted DaemonSet pods off the node with a [scheduling gate](crate::scheduling_gate).
+    /// Whether the controller keeps evicted DaemonSet pods off the node with a [scheduling gate](crate::pods::scheduling_gate).
     pub has_gate: bool,
     /// Whether the maintenance [is a shutdown's](is_shutdown).
     pub is_shutdown: bool,
@@ -320,7 +319,11 @@ impl DrainRules {
 
     /// Until when a drain that began at `start` waits for this busy pod; `None` if the drain does not wait for busy pods.
     #[must_use]
-    pub fn busy_until(&self, do_not_evict: crate::busy::DoNotEvict, start: Timestamp) -> Option<Timestamp> {
+    pub fn busy_until(
+        &self,
+        do_not_evict: crate::pods::busy::DoNotEvict,
+        start: Timestamp,
+    ) -> Option<Timestamp> {
         let seconds = self.waits_for_busy_pods().then(|| self.busy_pod_timeout());
         let others = escalation(&self.spec, start)
             .into_iter()

@@ -4,9 +4,9 @@ use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodPolicy};
 use drydock_client::reason::Reason;
 use drydock_machinery::excerpt::cut;
 
-use crate::empty_dirs::DISPOSABLE_VOLUMES;
 use crate::interceptors::ProtectionLift;
 use crate::pods::PodProfile;
+use crate::pods::empty_dirs::DISPOSABLE_VOLUMES;
 
 /// How much of a message the names of volumes may take, so that the advice still fits into a blocker.
 const MAX_VOLUME_NAMES_BYTES: usize = 200;

@@ -37,7 +37,7 @@ fn a_shutdown_protects_no_pod_and_overrules_the_other_drains_of_its_node() {
     let count =
         |drains: &[&DrainRules]| protectors(&profile, drains.iter().map(|rules| (*rules, ()))).count();
     assert_eq!([count(&[&plain]), count(&[&plain, &shutdown])], [1, 0]);
-    let mark = crate::busy::DoNotEvict {
+    let mark = crate::pods::busy::DoNotEvict {
         key: "k",
         until: None,
     };
@@ -119,8 +119,8 @@ fn an_annotation_frees_a_pod_unless_the_field_is_block() {
     ]
     .map(rules);
     let (all, listed) = (
-        json!({crate::busy::SAFE_TO_EVICT: "true"}),
-        json!({crate::empty_dirs::DISPOSABLE_VOLUMES: "v"}),
+        json!({crate::pods::busy::SAFE_TO_EVICT: "true"}),
+        json!({crate::pods::empty_dirs::DISPOSABLE_VOLUMES: "v"}),
     );
     let (bare, data) = (Block(0, Unmanaged), Block(0, EmptyDir));
     for (kind, annotations, expected) in [

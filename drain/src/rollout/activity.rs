@@ -10,7 +10,7 @@ use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, UID_LABEL};
 use k8s_openapi::api::core::v1::Node;
 
 use super::state::{entries, holds_slot, name_of, node_to_verify};
-use crate::maintenance_nodes::MaintenanceNodes;
+use crate::maintenance::maintenance_nodes::MaintenanceNodes;
 use crate::nodes::is_cordoned;
 use crate::placement::is_node_ready;
 
@@ -120,7 +120,8 @@ impl<'a> NodeActivity<'a> {
     /// Whether a maintenance has cordoned the node, or is about to.
     #[must_use]
     pub fn is_under_maintenance(&self, node: &Node) -> bool {
-        crate::node_record::is_under_maintenance(node) || self.about_to_cordon.contains(name_of(node))
+        crate::maintenance::node_record::is_under_maintenance(node)
+            || self.about_to_cordon.contains(name_of(node))
     }
 
     /// Why the node is unavailable; `None` if it is in service.

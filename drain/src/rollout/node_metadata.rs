@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
 
 use super::trigger;
-use crate::scale_down::ScaleDownProtector;
+use crate::autoscalers::scale_down::ScaleDownProtector;
 
 /// The taint and the annotations that rollouts keep on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -61,7 +61,7 @@ impl TriggerRecord {
             Some(false) => None,
             None => self.since.clone(),
         };
-        let is_recent = |done: &Time| crate::times::is_recent(done.0, now.0, BACKOFF_RESET);
+        let is_recent = |done: &Time| crate::text::times::is_recent(done.0, now.0, BACKOFF_RESET);
         let done = self.done.clone().filter(is_recent);
         let actions = self.actions.filter(|_| done.is_some());
         Self { since, done, actions }

@@ -5,7 +5,7 @@ use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::owner::ReplicaSetOwner;
+use crate::pods::owner::ReplicaSetOwner;
 
 /// The annotation of the controller's Lease that shows that the leader runs with `--surge-argo-rollouts`.
 pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-argo-rollouts";

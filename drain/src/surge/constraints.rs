@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use crate::anti_affinity::AntiAffinity;
-use crate::names::truncated;
-use crate::node_criteria::NodeCriteria;
+use crate::placement::anti_affinity::AntiAffinity;
+use crate::placement::node_criteria::NodeCriteria;
 use crate::placement::{Placement, Volumes, is_node_ready};
-use crate::pod_fields::host_ports;
+use crate::pods::pod_fields::host_ports;
+use crate::text::names::truncated;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The advice for a replacement that fits only with [`Constraints::honoring_taints`].

@@ -19,8 +19,8 @@ use super::constraints::HOSTNAME_LABEL;
 use super::second_writer::shared_volume;
 use super::settings::{self, MaxSurge, SURGE_ANNOTATION};
 use super::topology::SchedulingObstacle;
-use crate::names::sanitized;
-use crate::owner::ReplicaSetOwner;
+use crate::pods::owner::ReplicaSetOwner;
+use crate::text::names::sanitized;
 
 /// The side effects of a surge, as a notice for a user who is about to start one.
 pub const SIDE_EFFECTS_NOTICE: &str = "In a surge, a pod and its replacement run at the same time, as in a rolling update. Meanwhile a \
@@ -414,7 +414,7 @@ pub struct PodFacts<'a> {
     /// Whether any node is ready, is not cordoned, and suits the node selector, node affinity and tolerations in the
     /// [`Constraints`](super::Constraints).
     pub has_schedulable_node: bool,
-    /// Whether its node belongs to a [Karpenter pool](crate::karpenter::node_pool), which can add a node.
+    /// Whether its node belongs to a [Karpenter pool](crate::autoscalers::karpenter::node_pool), which can add a node.
     pub is_in_pool: bool,
     /// The template of its ReplicaSet, or that of its workload if the ReplicaSet is not known.
     pub template: &'a TemplateFacts,

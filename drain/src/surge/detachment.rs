@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::annotation;
-use crate::karpenter;
-use crate::owner::ReplicaSetOwner;
+use crate::autoscalers::karpenter;
 pub use crate::pods::DETACHED_KEY;
 use crate::pods::controller;
+use crate::pods::owner::ReplicaSetOwner;
 
 /// The value of the label. It is constant, since Cilium allocates an identity for each distinct set of labels.
 const LABEL_VALUE: &str = "true";

@@ -11,7 +11,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::startup::{self, StartupTimes, containers};
-use crate::pod_fields;
+use crate::pods::pod_fields;
 
 /// How long a replacement runs unready before a Lease is suspected to be the cause.
 pub const SUSPECT_AFTER: SignedDuration = SignedDuration::from_secs(30);

@@ -1,7 +1,9 @@
 //! A surge starts a pod's replacement before the pod is evicted. This module decides which pods are surged, and builds the
 //! patches that Drydock applies to pods and HPAs for a surge, each with the patch that undoes it.
+//! [`balance`] has the deletion costs that keep a workload spread out when it scales down.
 
 mod argo;
+pub mod balance;
 mod blocking_pdb;
 mod constraints;
 mod counts;
@@ -59,7 +61,7 @@ pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, is_start_failure};
 pub use self::workload_list::{InvalidWorkloadList, WORKLOADS_ANNOTATION, WorkloadList};
-pub use crate::owner::ReplicaSetOwner;
+pub use crate::pods::owner::ReplicaSetOwner;
 
 pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     object.annotations.as_ref()?.get(key).map(String::as_str)

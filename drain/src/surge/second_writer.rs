@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::settings::lifts_guards;
-use crate::local_data::can_have_data;
+use crate::pods::local_data::can_have_data;
 
 /// The CSI drivers whose inline volumes are known to serve one pod: they supply secrets, certificates, sockets, images or a
 /// monitoring agent. The volume of any other driver may be a file system that the pods share.

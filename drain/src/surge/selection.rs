@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::deployment::{NoSurgeReason, SurgeOptIn};
 use super::settings::{SurgeMode, lifts_guards, opt_in};
 use super::workload_list::WorkloadList;
-use crate::owner::ReplicaSetOwner;
+use crate::pods::owner::ReplicaSetOwner;
 
 /// What a pod says about its surge.
 #[derive(Debug, Clone, Copy)]

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, Probe};
 
-use crate::pod_fields;
-use crate::times::timestamp;
+use crate::pods::pod_fields;
+use crate::text::times::timestamp;
 
 /// The longest startup that a surge allows a replacement, unless the user sets a longer timeout. It is less than the default
 /// drain timeout of a NodeRollout.

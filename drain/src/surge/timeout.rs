@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::startup::{MAX_STARTUP, StartupTimes};
-use crate::times;
+use crate::text::times;
 
 /// What sets a [`SurgeTimeout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::constraints::Constraints;
-use crate::owner::ReplicaSetOwner;
+use crate::pods::owner::ReplicaSetOwner;
 
 /// Why a pod is better evicted before its replacement is created. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum SchedulingObstacle {
 /// The part of the cluster that the scheduler's rules read.
 #[derive(Debug, Default)]
 pub struct ClusterLayout<'a> {
-    /// All nodes, or a [representative sample](crate::node_criteria). The `bool` says whether the node is ready and not cordoned.
+    /// All nodes, or a [representative sample](crate::placement::node_criteria). The `bool` says whether the node is ready and not cordoned.
     pub nodes: Vec<(&'a Node, bool)>,
     /// The pods that are neither terminating nor finished, each with its node. Only the workload's replicas and the pods that a
     /// scheduling rule selects have to be included.

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::annotation;
-use crate::names::truncated;
+use crate::text::names::truncated;
 
 /// The annotation in which the leading controller publishes its [`WorkloadList`] on its Lease. An empty list has none.
 pub const WORKLOADS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-workloads";

@@ -7,8 +7,8 @@ use drydock_client::nodeagent::{
     DUTIES_ANNOTATION, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, SHUTDOWN_CONDITION, STATIC_PODS_ANNOTATION,
 };
 use drydock_connect::objects::Api;
-use drydock_drain::node_conditions::{find, is_ours};
-use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
+use drydock_drain::nodes::node_conditions::{find, is_ours};
+use drydock_drain::nodes::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Node, Pod};

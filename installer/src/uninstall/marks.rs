@@ -1,6 +1,6 @@
 //! Removes what the controller has put on nodes, with the host's API alone.
 
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use kube::api::Patch;

@@ -10,8 +10,8 @@ mod pods;
 mod steps;
 mod store;
 
-use drydock_drain::node_conditions;
-use drydock_drain::node_release::Mark;
+use drydock_drain::maintenance::node_release::Mark;
+use drydock_drain::nodes::node_conditions;
 use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_machinery::clock::{Clock, SystemClock};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -63,7 +63,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         Box::pin(pods::remove_gates(host)).await,
         marks::remove_conditions(host, node_conditions::removal).await,
         marks::patch_nodes(host, |node| RolloutNodeMetadata::default().patch(node)).await,
-        marks::patch_nodes(host, drydock_drain::scale_down::removal).await,
+        marks::patch_nodes(host, drydock_drain::autoscalers::scale_down::removal).await,
         Box::pin(agents::stop(host)).await,
         marks::patch_nodes(host, agents::removal).await,
         marks::remove_conditions(host, agents::condition_removal).await,

@@ -1,8 +1,9 @@
 //! Undoes what the controller has changed on pods. A list of all pods can take minutes, so selectors find what is urgent.
 
 use drydock_connect::objects::Api;
-use drydock_drain::surge::{self, DETACHED_KEY, Detachment, deletion_cost};
-use drydock_drain::{balance, scale_up_delay, scheduling_gate};
+use drydock_drain::autoscalers::scale_up_delay;
+use drydock_drain::pods::scheduling_gate;
+use drydock_drain::surge::{self, DETACHED_KEY, Detachment, balance, deletion_cost};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;

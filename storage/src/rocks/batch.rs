@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use super::column_families::{Meta, Step};
-use super::index::{Index, Slot, conflict};
+use super::disk::column_families::{Meta, Step};
 use super::parts::Parts;
 use super::prepare::Prepared;
+use super::state::index::{Index, Slot, conflict};
 use crate::clock::Stopwatch;
 use crate::record::{Committed, Place, finish_change, finish_state};
 use crate::{CompactionRevisions, Entry, Event, EventKind, Key, Outcome, Revision, StoreError, Value};

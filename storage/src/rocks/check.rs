@@ -19,17 +19,17 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::column_families::{
+use super::disk::column_families::{
     Access, Engine, HISTORY, Meta, Recovery, STATE, View, history_key, parse_history_key,
 };
+use super::disk::format::write_durably;
 use super::error::OpenError;
-use super::format::write_durably;
 use super::housekeeping::Stop;
-use super::index::Slot;
-use super::lifecycle::closed;
 use super::parts::Parts;
 use super::progress::read_row;
 use super::read::engine_failed;
+use super::state::index::Slot;
+use super::state::lifecycle::closed;
 use crate::metrics::gauge_value;
 use crate::record::{RecordError, StoredChange};
 use crate::{CompactionRevisions, Key, Revision, StoreError};

@@ -21,7 +21,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use thiserror::Error;
 
 use super::batch::Batch;
-use super::column_families::{Engine, Meta, STALL_PAUSE, Step};
+use super::disk::column_families::{Engine, Meta, STALL_PAUSE, Step};
 use super::error::EngineError;
 use super::message::{Message, Reply};
 use super::parts::Parts;

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::capacity::log_reserve;
-use super::disk_probe::try_room;
+use super::disk::capacity::log_reserve;
+use super::disk::disk_probe::try_room;
+use super::disk::volume::Volume;
 use super::parts::Parts;
-use super::volume::Volume;
 use crate::StoreError;
 use crate::clock::Stopwatch;
 use crate::options::{Durability, FreeSpace};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::column_families::View;
-use super::history::{Density, HistoryError, walk};
-use super::lifecycle::closed;
+use super::disk::column_families::View;
+use super::disk::history::{Density, HistoryError, walk};
+use super::state::lifecycle::closed;
 use crate::record::Records;
 use crate::sync::lock;
 use crate::{Entry, Key, KeyRange, Revision, StoreError};

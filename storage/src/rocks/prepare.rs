@@ -4,9 +4,9 @@
 //! thread only appends what it alone knows. A history record holds the value before, taken from the published index. If
 //! the commit thread finds another value there (an earlier transaction of the same batch wrote it), it encodes again.
 
-use super::capacity::Cramped;
-use super::index::Slot;
+use super::disk::capacity::Cramped;
 use super::queue::Weight;
+use super::state::index::Slot;
 use crate::record::Records;
 use crate::{Entry, Key, Revision, StoreError, Transaction, Value};
 

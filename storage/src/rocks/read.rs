@@ -4,12 +4,12 @@
 //! published revision, so that nothing is shown before its write is acknowledged. Bytes that the index holds are shared,
 //! not read again.
 
-use super::column_families::{Engine, Meta, View};
+use super::disk::column_families::{Engine, Meta, View};
+use super::disk::history::HistoryError;
 use super::error::EngineError;
-use super::history::HistoryError;
-use super::index::{Slot, corrupted};
 use super::parts::Parts;
 use super::past_reads::{UndoError, Undone};
+use super::state::index::{Slot, corrupted};
 use crate::record::{Place, StoredState};
 use crate::{At, Corrupted, Entry, Key, KeyRange, Page, Revision, Scan, StoreError, Unread};
 

@@ -15,14 +15,14 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-use super::column_families::{Access, Engine, Meta, Recovery, Step, View};
+use super::disk::column_families::{Access, Engine, Meta, Recovery, Step, View};
+use super::disk::format::Levels;
+use super::disk::history::{Density, HistoryError, walk};
+use super::disk::mark::Mark;
 use super::error::OpenError;
-use super::format::Levels;
-use super::history::{Density, HistoryError, walk};
-use super::index::{Index, Slot};
-use super::mark::Mark;
-use super::tail::{MAX_BYTES, MAX_REVISIONS};
-use super::timeline::Timeline;
+use super::state::index::{Index, Slot};
+use super::state::tail::{MAX_BYTES, MAX_REVISIONS};
+use super::state::timeline::Timeline;
 use crate::record::{Place, RecordError, Records, StoredState};
 use crate::{CompactionRevisions, Entry, Event, EventKind, Key, Revision};
 

@@ -4,9 +4,9 @@
 use std::sync::atomic::Ordering;
 
 use super::housekeeping::Stop;
-use super::index::Slot;
 use super::parts::{Parts, Reopening};
 use super::read::engine_failed;
+use super::state::index::Slot;
 use crate::record::{Place, RecordError, StoredState};
 use crate::{Entry, Key, StoreError, Value};
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handle::RocksStore;
-use super::index::Slot;
-use super::lifecycle::closed;
 use super::queue::BATCH;
 use super::queue::{Refused, Weight};
 use super::read;
+use super::state::index::Slot;
+use super::state::lifecycle::closed;
 use super::submit::{unknown, weight};
 use super::watch::RocksEvents;
 use crate::{

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::index::{Slot, conflict};
-use super::lifecycle::closed;
 use super::message::{Message, Results};
 use super::parts::Parts;
 use super::prepare::{Prepared, check_growth, prepare};
 use super::queue::{Refused, Weight};
+use super::state::index::{Slot, conflict};
+use super::state::lifecycle::closed;
 use crate::clock::Stopwatch;
 use crate::{CompactionRevisions, Outcome, StoreError, Transaction};
 

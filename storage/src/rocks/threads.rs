@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 
 use super::check::Checker;
-use super::column_families::Engine;
 use super::commit::CommitThread;
+use super::disk::column_families::Engine;
 use super::housekeeping::{Housekeeping, Stop};
 use super::parts::Parts;
 use super::read::engine_failed;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::history::{HistoryError, read_after};
+use super::disk::history::{HistoryError, read_after};
 use super::parts::Parts;
-use super::tail::Following;
+use super::state::tail::Following;
 use crate::{Event, Events, KeyRange, Revision, Signal};
 
 /// The watch of a [`RocksStore`](super::RocksStore).

@@ -44,7 +44,7 @@ impl Workload {
             ("prometheus.io/scrape".to_owned(), json!("true")),
             ("checksum/config".to_owned(), json!(format!("{number:064x}"))),
             (
-                drydock_drain::empty_dirs::DISPOSABLE_VOLUMES.to_owned(),
+                drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES.to_owned(),
                 json!("scratch"),
             ),
         ]);

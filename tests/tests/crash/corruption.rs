@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use drydock_storage::rocks::{RocksStore, verify};
+use drydock_storage::rocks::RocksStore;
+use drydock_storage::rocks::verify;
 use drydock_storage::{At, Options, Revision, Store, StoreError, Transaction};
 use tempfile::TempDir;
 

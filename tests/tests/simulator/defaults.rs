@@ -1,7 +1,7 @@
 //! The rules for a story without opt-ins and hooks, on the chart's defaults. kube-apiserver's [front](crate::front) tells them what
 //! the bridge answers and what the controller writes.
 
-use drydock_drain::request_labels::BRIDGE_MANAGER;
+use drydock_drain::requests::request_labels::BRIDGE_MANAGER;
 use drydock_tests::cluster::NAMESPACE;
 use http::{Method, Uri};
 use serde_json::Value;

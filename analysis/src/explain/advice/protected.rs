@@ -2,9 +2,9 @@
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout;
-use drydock_drain::empty_dirs::{self, DISPOSABLE_VOLUMES};
 use drydock_drain::plan::Protection;
-use drydock_drain::shell;
+use drydock_drain::pods::empty_dirs::{self, DISPOSABLE_VOLUMES};
+use drydock_drain::text::shell;
 use serde_json::json;
 
 use super::{PodAdviser, set_option};

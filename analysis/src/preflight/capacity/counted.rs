@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use drydock_drain::node_criteria::NodeCriteria;
-use drydock_drain::pod_fields;
+use drydock_drain::placement::node_criteria::NodeCriteria;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::{Constraints, ReplicaSetOwner};
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

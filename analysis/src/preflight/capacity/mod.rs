@@ -10,7 +10,7 @@ pub(super) mod pools;
 use std::collections::BTreeMap;
 
 use drydock_drain::placement::Volumes;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 
 use self::counted::RunningPods;

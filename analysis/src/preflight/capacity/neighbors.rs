@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use drydock_drain::anti_affinity::AntiAffinity;
 use drydock_drain::leaves_last::affinity_terms;
-use drydock_drain::{pod_fields, pods};
+use drydock_drain::placement::anti_affinity::AntiAffinity;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, ObjectMeta};

@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
 use drydock_drain::leaves_last::nodes_of;
-use drydock_drain::node_criteria::NodeCriteria;
 use drydock_drain::nodes::is_cordoned;
+use drydock_drain::placement::node_criteria::NodeCriteria;
 use drydock_drain::placement::{Volumes, claims, is_node_ready};
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, Taint};
 

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::node_criteria::NodeCriteria;
+use drydock_drain::placement::node_criteria::NodeCriteria;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{ClusterLayout, Constraints};
-use drydock_drain::{pod_fields, pods};
 use drydock_machinery::selector::label::may_match;
 use k8s_openapi::api::core::v1::{Node, Pod};
 

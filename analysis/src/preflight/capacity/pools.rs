@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::DRAIN_TAINT;
-use drydock_drain::karpenter::node_pool;
+use drydock_drain::autoscalers::karpenter::node_pool;
 use drydock_drain::node_drain::is_drainer_taint;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

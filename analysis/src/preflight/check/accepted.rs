@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::annotation;
 use k8s_openapi::api::core::v1::Pod;
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use drydock_drain::{time_limit, times};
+use drydock_drain::text::times;
+use drydock_drain::time_limit;
 use jiff::SignedDuration;
 use serde::{Serialize, Serializer};
 

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use drydock_client::nodemaintenance::PodType;
+use drydock_drain::budgets;
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::plan::{DrainRules, Protection};
-use drydock_drain::pods::{self, PodProfile};
+use drydock_drain::pods::{self, PodProfile, pod_fields};
 use drydock_drain::surge::SurgeOptIn;
-use drydock_drain::{budgets, names, pod_fields};
+use drydock_drain::text::names;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::accepted::{self, IGNORE_ANNOTATION};

@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::{StartupTimes, start_time};
+use drydock_drain::text::times;
 use drydock_drain::time_limit::{self, DEFAULT_STARTUP_TIME};
-use drydock_drain::{pod_fields, times};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use drydock_drain::names::truncated;
+use drydock_drain::budgets;
 use drydock_drain::placement::claims;
-use drydock_drain::{budgets, pod_fields};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::text::names::truncated;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::anti_affinity::AntiAffinity;
 use drydock_drain::node_drain::upgrader_of;
-use drydock_drain::{pod_fields, surge};
+use drydock_drain::placement::anti_affinity::AntiAffinity;
+use drydock_drain::pods::pod_fields;
+use drydock_drain::surge;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 

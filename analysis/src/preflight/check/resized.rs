@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::outcome::{FindingOutcome, UpgradeOutcome};

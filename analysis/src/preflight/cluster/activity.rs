@@ -3,7 +3,7 @@
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::pods::is_application_interceptor;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 
 /// Whether an interceptor has reported a heartbeat in any EvictionRequest, which is taken as the sign that its program runs.

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use drydock_drain::budgets;
 use drydock_drain::placement::claims;
-use drydock_drain::{budgets, operators, pods};
+use drydock_drain::pods::{self, operators};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};

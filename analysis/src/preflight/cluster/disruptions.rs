@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::{self, EvictionHealth, PdbVerdict};
-use drydock_drain::names::truncated;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::HONOR_TAINTS;
-use drydock_drain::{pod_fields, pods, shell};
+use drydock_drain::text::names::truncated;
+use drydock_drain::text::shell;
 use drydock_machinery::selector::Selector;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use drydock_client::evictionhook::{EvictionHook, EvictionHookSpec, Slot};
 use drydock_drain::hooks::group::{self, GroupInput, HookGroup, HookGroupMember, MemberHealth};
 use drydock_drain::hooks::{slots, waits_for_slot_without_limit};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::surge::SurgeMode;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;

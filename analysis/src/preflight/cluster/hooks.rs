@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, EvictionHookSpec, PROTECTED};
-use drydock_drain::busy::can_finish;
 use drydock_drain::hooks::{self, EvictionRanking, ExpressionBudget, HookEvaluation, WaitState, target};
-use drydock_drain::pod_fields;
-use drydock_drain::pods::PodProfile;
+use drydock_drain::pods::busy::can_finish;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;

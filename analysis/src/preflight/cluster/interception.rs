@@ -4,9 +4,11 @@ use std::collections::{HashMap, HashSet};
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
+use drydock_drain::hooks;
 use drydock_drain::interceptors::{self, DeclaredInterceptors, RuleSource, Rules};
+use drydock_drain::maintenance::agent;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{self, SurgeMode};
-use drydock_drain::{agent, hooks, pod_fields, pods};
 use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::{Node, Pod};
 

@@ -15,8 +15,9 @@ pub(super) mod webhooks;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::services::{CountedService, LabeledPod, target_ports};
-use drydock_drain::{pod_fields, surge};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::pods::services::{CountedService, LabeledPod, target_ports};
+use drydock_drain::surge;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 
@@ -61,7 +62,7 @@ pub(super) struct IndexedCluster<'a> {
     /// For each Service whose outage counts, by its position, how many ready endpoints it has.
     endpoints: Vec<Option<(CountedService, EndpointCounts)>>,
     /// By a workload's namespace and name and a label's key, the positions of the two replicas with the fewest
-    /// [Services of their own](drydock_drain::services::own_services).
+    /// [Services of their own](drydock_drain::pods::services::own_services).
     pub(super) deciding_siblings: RefCell<BTreeMap<[String; 3], Vec<usize>>>,
     pub(super) now: Timestamp,
 }

@@ -7,8 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, INTERCEPTOR_SILENT};
 use drydock_client::reason::Reason;
 use drydock_drain::interceptors::{DeclaredInterceptors, HeartbeatPolicy, heartbeat_policies};
-use drydock_drain::times::ago;
-use drydock_drain::{agent, pod_fields, pods, shell, surge};
+use drydock_drain::maintenance::agent;
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::surge;
+use drydock_drain::text::shell;
+use drydock_drain::text::times::ago;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use drydock_drain::{pod_fields, pods};
+use drydock_drain::pods::{self, pod_fields};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

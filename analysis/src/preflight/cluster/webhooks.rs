@@ -4,8 +4,8 @@
 
 use std::collections::HashSet;
 
-use drydock_drain::names::sanitized;
-use drydock_drain::{operators, pod_fields};
+use drydock_drain::pods::{operators, pod_fields};
+use drydock_drain::text::names::sanitized;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::Pod;
 

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::{LimitRangeItem, Pod};
 
 use crate::resize::TemplateSize;

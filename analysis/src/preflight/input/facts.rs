@@ -9,8 +9,9 @@ use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_drain::placement::Volumes;
+use drydock_drain::pods::{operators, pod_fields};
+use drydock_drain::role;
 use drydock_drain::surge::{Deployment, NoSurgeReason, PodChoice, SurgeMode, SurgeOptIn, WorkloadList};
-use drydock_drain::{operators, pod_fields, role};
 use k8s_openapi::api::admissionregistration::v1::RuleWithOperations;
 use k8s_openapi::api::core::v1::{
     LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota, Service,

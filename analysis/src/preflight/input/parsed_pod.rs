@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::OnceLock;
 
 use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
-use drydock_drain::names::{MAX_NAME_BYTES, truncated};
+use drydock_drain::text::names::{MAX_NAME_BYTES, truncated};
 use drydock_machinery::codec;
 use drydock_machinery::interceptors::Declarations;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec};

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use drydock_drain::budgets::EvictionHealth;
 use drydock_drain::placement::claims;
-use drydock_drain::pods::{MIRROR_ANNOTATION, NO_LABELS};
-use drydock_drain::scheduling_gate::GATE;
-use drydock_drain::services::served_ports;
+use drydock_drain::pods::scheduling_gate::GATE;
+use drydock_drain::pods::services::served_ports;
+use drydock_drain::pods::{MIRROR_ANNOTATION, NO_LABELS, busy, pod_fields};
 use drydock_drain::surge::{self, DETACHED_KEY};
-use drydock_drain::{busy, pod_fields};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::pod_fields::host_ports;
+use drydock_drain::pods::pod_fields::host_ports;
 use drydock_machinery::policy_expression::Quantity as Amount;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;

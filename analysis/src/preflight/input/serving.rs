@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::{pod_fields, pods, role};
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::role;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

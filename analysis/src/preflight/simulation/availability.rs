@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::budgets::{self, PdbVerdict};
-use drydock_drain::names::truncated;
 use drydock_drain::placement::claims;
 use drydock_drain::pods;
 use drydock_drain::surge::NoSurgeReason;
+use drydock_drain::text::names::truncated;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use drydock_drain::plan::DrainRules;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::rollout::{BlockedNodes, PdbPod};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

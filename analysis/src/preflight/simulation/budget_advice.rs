@@ -1,6 +1,6 @@
 //! Adjusts the finding for a pod that a PDB blocks, and its advice, if an operator or an HPA manages the workload.
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

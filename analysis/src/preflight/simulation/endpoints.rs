@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use drydock_drain::names::truncated;
-use drydock_drain::pod_fields;
-use drydock_drain::pods::{self, NO_LABELS};
-use drydock_drain::services::{
+use drydock_drain::pods::services::{
     CountedService, LabeledPod, counted_for, naming_labels, own_services, served_ports,
 };
+use drydock_drain::pods::{self, NO_LABELS, pod_fields};
 use drydock_drain::surge::ReplicaSetOwner;
+use drydock_drain::text::names::truncated;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

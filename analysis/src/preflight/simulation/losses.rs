@@ -5,14 +5,14 @@
 use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::PodType;
-use drydock_drain::busy::NOT_WAITING;
-use drydock_drain::empty_dirs::{self, EmptyDirs, likely_content};
-use drydock_drain::local_data::{VolumeContent, written_claims, written_host_path};
-use drydock_drain::names::{sanitized, truncated};
 use drydock_drain::placement::claims;
 use drydock_drain::plan::{self, CompletionWait, DrainRules};
-use drydock_drain::pods::{self, PodProfile};
-use drydock_drain::{operators, pod_fields, times};
+use drydock_drain::pods::busy::NOT_WAITING;
+use drydock_drain::pods::empty_dirs::{self, EmptyDirs, likely_content};
+use drydock_drain::pods::local_data::{VolumeContent, written_claims, written_host_path};
+use drydock_drain::pods::{self, PodProfile, operators, pod_fields};
+use drydock_drain::text::names::{sanitized, truncated};
+use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 

@@ -21,11 +21,13 @@ pub(super) mod walk;
 
 use std::collections::BTreeMap;
 
+use drydock_drain::hooks::wait_hooks;
 use drydock_drain::interceptors::DeclaredInterceptors;
 use drydock_drain::leaves_last::TIED;
-use drydock_drain::pods::{self, CordonBypass};
+use drydock_drain::pods::{self, CordonBypass, operators, pod_fields};
+use drydock_drain::role;
 use drydock_drain::surge::{self, HONOR_TAINTS, NoSurgeReason};
-use drydock_drain::{names, operators, pod_fields, role, shell, wait_hooks};
+use drydock_drain::text::{names, shell};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{RELEASED, RESTORED};
-use drydock_drain::hints::{DOCTOR, REBOOT, hint};
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_release::{Mark, release};
 use drydock_drain::nodes::is_cordoned;
-use drydock_drain::own_pods::{Verdict, verdict};
 use drydock_drain::placement::{Pinned, Placement};
-use drydock_drain::shell::quoted;
+use drydock_drain::pods::own_pods::{Verdict, verdict};
+use drydock_drain::text::hints::{DOCTOR, REBOOT, hint};
+use drydock_drain::text::shell::quoted;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::checks::Check;

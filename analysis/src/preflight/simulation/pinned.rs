@@ -12,10 +12,9 @@ use drydock_drain::leaves_last::{
     DelayReason, DelayedNeighbor, LeavesLast, NodePin, confining_terms, has_required_affinity, is_met_by,
     node_criteria, nodes_of, stays_for,
 };
-use drydock_drain::node_criteria::NodeCriteria;
 use drydock_drain::placement::claims;
-use drydock_drain::pod_fields;
-use drydock_drain::pods::workload;
+use drydock_drain::placement::node_criteria::NodeCriteria;
+use drydock_drain::pods::{pod_fields, workload};
 use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm};
 
 use crate::checks::Check;

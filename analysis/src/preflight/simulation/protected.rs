@@ -1,13 +1,12 @@
 //! Finds the pods that would block a drain because their eviction destroys them or their data.
 
-use drydock_drain::busy::DoNotEvict;
-use drydock_drain::empty_dirs::{EmptyDirs, likely_content};
-use drydock_drain::hooks::ExpressionBudget;
+use drydock_drain::hooks::{ExpressionBudget, wait_hooks};
 use drydock_drain::interceptors::ProtectionLift;
-use drydock_drain::local_data::VolumeContent;
 use drydock_drain::plan::{DrainRules, PodTreatment, Protection};
-use drydock_drain::pods::PodProfile;
-use drydock_drain::{pod_fields, wait_hooks};
+use drydock_drain::pods::busy::DoNotEvict;
+use drydock_drain::pods::empty_dirs::{EmptyDirs, likely_content};
+use drydock_drain::pods::local_data::VolumeContent;
+use drydock_drain::pods::{PodProfile, pod_fields};
 
 use crate::preflight::cluster::interception::InterceptorIndex;
 use crate::preflight::input::facts::ClusterFacts;

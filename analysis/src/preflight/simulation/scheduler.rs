@@ -6,10 +6,10 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 
-use drydock_drain::anti_affinity::{AntiAffinity, TakenDomains};
+use drydock_drain::placement::anti_affinity::{AntiAffinity, TakenDomains};
 use drydock_drain::placement::{Pinned, Placement, claims};
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{Constraints, SchedulingObstacle, Topology, selects_one_node};
-use drydock_drain::{pod_fields, pods};
 use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

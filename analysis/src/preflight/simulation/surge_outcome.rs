@@ -8,14 +8,16 @@
 use std::collections::BTreeSet;
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
+use drydock_drain::autoscalers::karpenter;
 use drydock_drain::interceptors::DeclaredInterceptors;
 use drydock_drain::placement::is_node_ready;
+use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{
     self, ABORT_AFTER, Deployment, DoubleCount, FullTimeoutReason, InvalidAnnotation, NoSurgeReason,
     PodChoice, PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode,
     SurgeOptIn, TemplateFacts,
 };
-use drydock_drain::{budgets, karpenter, pod_fields, pods, role};
+use drydock_drain::{budgets, role};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

@@ -1,7 +1,8 @@
 //! Findings about what keeps an evicted pod in `Terminating`: a node that is not ready, finalizers, or a long grace period.
 
 use drydock_drain::placement::is_node_ready;
-use drydock_drain::{pod_fields, shell, times};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::text::{shell, times};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 

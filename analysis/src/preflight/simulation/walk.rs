@@ -6,12 +6,11 @@ use std::collections::BTreeSet;
 
 use drydock_client::evictionrequest::STATEFUL_SET_INTERCEPTOR;
 use drydock_client::nodemaintenance::PodType;
-use drydock_drain::empty_dirs::EmptyDirs;
 use drydock_drain::interceptors::{DeclaredInterceptors, ProtectionLift};
 use drydock_drain::placement::Placement;
 use drydock_drain::plan::{DrainRules, PodTreatment, Protection};
-use drydock_drain::pod_fields;
-use drydock_drain::pods::{self, PodProfile};
+use drydock_drain::pods::empty_dirs::EmptyDirs;
+use drydock_drain::pods::{self, PodProfile, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::availability::{self, SimulatedEviction};

@@ -1,6 +1,6 @@
 //! Tests that advice holds: whoever follows it gets what the prediction has promised.
 
-use drydock_drain::karpenter::DO_NOT_DISRUPT;
+use drydock_drain::autoscalers::karpenter::DO_NOT_DISRUPT;
 use drydock_drain::surge::{MAX_SURGE_ANNOTATION, SURGE_ANNOTATION};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Tests the predictions for EvictionHooks, and for pods that a drain lets finish before it evicts them.
 
 use drydock_client::evictionhook::NAME_LABEL;
-use drydock_drain::busy::DO_NOT_DISRUPT;
+use drydock_drain::pods::busy::DO_NOT_DISRUPT;
 use drydock_drain::surge::MAX_SURGE_ANNOTATION;
 
 use super::*;
@@ -235,7 +235,7 @@ fn unready_members_add_to_lost_ones_and_a_surge_or_the_gate_makes_up_for_one() {
         ["HookGroupExhausted"]
     );
     assert!(checks(&unready("abb").with("surge", "all")).is_empty());
-    let gates = json!([{"name": drydock_drain::scheduling_gate::GATE}]);
+    let gates = json!([{"name": drydock_drain::pods::scheduling_gate::GATE}]);
     assert!(checks(&unready("abb").with("pods.2.spec.schedulingGates", gates)).is_empty());
 }
 
@@ -538,7 +538,7 @@ fn a_wait_does_not_save_a_server_that_could_finish() {
         for awaited in [
             task.with(
                 "pods.0.metadata.annotations",
-                json!({drydock_drain::busy::SAFE_TO_EVICT: "false"}),
+                json!({drydock_drain::pods::busy::SAFE_TO_EVICT: "false"}),
             ),
             task.with("hooks", waiting.0["hooks"].clone()),
         ] {

@@ -1,6 +1,6 @@
 //! Tests that the outcomes with and without Drydock reflect the program that drains the nodes, such as EKS, AKS or Karpenter.
 
-use drydock_drain::karpenter::DO_NOT_DISRUPT;
+use drydock_drain::autoscalers::karpenter::DO_NOT_DISRUPT;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::surge::SURGE_ANNOTATION;
 use jiff::{SignedDuration, Timestamp};
@@ -213,7 +213,7 @@ fn work_that_is_killed_counts_and_work_that_is_waited_for_does_not() {
             .ends_as(&chart_defaults(), "Unharmed Unharmed");
         let marked = task.with(
             "pods.*.metadata.annotations",
-            json!({drydock_drain::busy::SAFE_TO_EVICT: "false"}),
+            json!({drydock_drain::pods::busy::SAFE_TO_EVICT: "false"}),
         );
         marked
             .ends("Down Unharmed")

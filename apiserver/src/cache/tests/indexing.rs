@@ -5,11 +5,11 @@ use std::sync::Arc;
 use drydock_storage::{Entry, Revision, Value};
 use tokio::time::Instant;
 
-use super::super::object::{IndexKey, IndexKeyKind};
 use super::super::past::PastRoots;
 use super::super::root::Root;
 use super::super::{CachedObject, SelectableAttributes};
 use super::fixture::{HOUR, key, thing};
+use crate::cache::objects::object::{IndexKey, IndexKeyKind};
 
 /// Stores an object of size `bytes` with `labels` labels: `0=value`, `1=value` and so on.
 fn put(root: &mut Root, name: &str, bytes: usize, labels: usize, value: &'static str) {

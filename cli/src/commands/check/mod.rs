@@ -359,8 +359,8 @@ async fn forecast(
     let now = session.cluster_time(clock);
     let mut upgrade = predict(&facts, &scope.scenario, now);
     opt_in::propose(&mut facts, &scope.scenario, now, &mut upgrade);
-    crate::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
-    crate::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
+    crate::unread::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
+    crate::unread::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
     read.unread().add_doubts(upgrade.doubts.iter().copied());
     let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
         let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
@@ -441,7 +441,8 @@ async fn read_facts(
     facts.budgets.retain(|one| !is_placeholder(&one.metadata));
     facts.hooks.retain(|one| !is_placeholder(&one.metadata));
     facts.unread = read.unread().constraints();
-    facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
+    facts.nodes_with_unknown_pods =
+        crate::unread::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     Ok((facts, installation, bridge))
 }
 

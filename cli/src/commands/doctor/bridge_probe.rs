@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::self_test::{self, ProbeResult, rejecting_webhook};
+use drydock_drain::text::hints::BRIDGE_PROBE_POD;
 use drydock_machinery::excerpt::cut;
 use futures_util::future::join_all;
 use http::header::{CONTENT_TYPE, WARNING};
@@ -109,8 +109,8 @@ async fn is_only_validating(session: &Session, name: &str) -> bool {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use drydock_drain::hints::BRIDGE_PROBE_CAUSE;
     use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
+    use drydock_drain::text::hints::BRIDGE_PROBE_CAUSE;
     use serde_json::{Value, json};
 
     use super::*;

@@ -14,7 +14,7 @@ use drydock_analysis::explain::HookFailure;
 use drydock_analysis::trim;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::history::History;
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::pods::own_pods::PART_OF;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{DETACHED_KEY, SurgeMode, WorkloadList};
 use drydock_machinery::clock::Clock;

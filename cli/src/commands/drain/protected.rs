@@ -9,10 +9,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_analysis::preflight::{ClusterFacts, ProtectedPod, protected_pods};
-use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_drain::interceptors::ProtectionLift;
-use drydock_drain::local_data::VolumeContent;
 use drydock_drain::plan::Protection;
+use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
+use drydock_drain::pods::local_data::VolumeContent;
 
 use crate::error::Error;
 use crate::output::abridged;

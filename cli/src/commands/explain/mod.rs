@@ -16,11 +16,11 @@ use drydock_analysis::explain::{
 use drydock_analysis::preflight::SelectorIndex;
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_drain::hints::BEFORE_RELEASE;
 use drydock_drain::history::WorkloadRef;
-use drydock_drain::node_release::{Mark, release};
-use drydock_drain::plain_names;
-use drydock_drain::pod_fields;
+use drydock_drain::maintenance::node_release::{Mark, release};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::text::hints::BEFORE_RELEASE;
+use drydock_drain::text::plain_names;
 use drydock_machinery::clock::Clock;
 use futures_util::TryFutureExt as _;
 use jiff::Timestamp;

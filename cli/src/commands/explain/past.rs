@@ -5,7 +5,7 @@ use drydock_analysis::explain::{Explanation, Facts, PodEvictionState, RelatedObj
 use drydock_analysis::trim;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::history::{RETENTION, WorkloadRef};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};

@@ -7,9 +7,9 @@ use drydock_analysis::explain::HookFailure;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
+use drydock_drain::hooks;
 use drydock_drain::plan::{DrainRules, PodTreatment};
-use drydock_drain::pods::PodProfile;
-use drydock_drain::{hooks, pod_fields};
+use drydock_drain::pods::{PodProfile, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::api::Session;

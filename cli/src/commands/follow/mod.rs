@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_connect::objects::Api;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -10,8 +10,7 @@ use drydock_analysis::preflight::{
 use drydock_analysis::trim;
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
-use drydock_drain::pod_fields;
-use drydock_drain::pods::PodProfile;
+use drydock_drain::pods::{PodProfile, pod_fields};
 use drydock_machinery::clock::Clock;
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
@@ -185,7 +184,8 @@ async fn check(
     (facts.all_pods, facts.requests) = others;
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
     facts.unread = read.unread().constraints();
-    facts.nodes_with_unknown_pods = crate::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
+    facts.nodes_with_unknown_pods =
+        crate::unread::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     let mut prediction = predict(&facts, session.cluster_time(clock));
     for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
         *command = session.for_same_cluster(command);

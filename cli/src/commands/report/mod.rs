@@ -13,7 +13,7 @@ use drydock_drain::history::{
     CONFIG_MAP, DEFAULT_PERIOD, HEARTBEAT, History, LEASE, RETENTION, StoreLoss, UnreadableHistory,
     WATERMARK_ANNOTATION, Watermark,
 };
-use drydock_drain::shell;
+use drydock_drain::text::shell;
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;

@@ -13,11 +13,11 @@ use drydock_client::noderollout::{
     BlockedReason, Cause, EXEC_ANNOTATION, EXEC_SUCCEEDED, Gate, GateTime, NodeReason, NodeRollout, Phase,
     RolloutNode, TRIGGER_GUARD, Until,
 };
-use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,
 };
-use drydock_drain::shell::job_log;
+use drydock_drain::text::hints::{CONTROLLER_DOWN, DOCTOR, hint};
+use drydock_drain::text::shell::job_log;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::noderollout::{NodeRollout, Phase, Retry};
 use drydock_drain::nodes::NodeSelection;
 use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_retried, uses_exec};
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

@@ -14,7 +14,7 @@ use drydock_client::noderollout::{
     EXEC_ANNOTATION, EXEC_SUCCEEDED, FAILED_ANNOTATION, NodeReason, NodeRollout, Phase, RolloutNode,
     UID_LABEL, Until,
 };
-use drydock_drain::reboots::userspace_boot_id;
+use drydock_drain::nodes::reboots::userspace_boot_id;
 use drydock_drain::rollout::{entries, until};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;

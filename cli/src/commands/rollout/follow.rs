@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
 use drydock_connect::objects::Api;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use drydock_machinery::clock::Clock;
 
 use super::exec::ExecRunner;

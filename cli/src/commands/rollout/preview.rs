@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
 use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
-use drydock_drain::reboots;
+use drydock_drain::nodes::reboots;
 use drydock_drain::rollout::{NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_control_plane};
 use drydock_machinery::expression::EvaluateError;
 use drydock_machinery::rollout::{CompiledTrigger, Gates, Windows, max_unavailable};
@@ -19,8 +19,8 @@ use serde_json::json;
 use super::progress::describe;
 use super::settings::settings;
 use super::text::opening;
+use crate::display::table::table;
 use crate::output::abridged;
-use crate::table::table;
 use crate::terminal::printable;
 use crate::trigger::short_form;
 

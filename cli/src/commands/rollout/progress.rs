@@ -8,7 +8,7 @@ use drydock_client::noderollout::{
     Action, BLOCKED, BlockedReason, COMPLETE, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
 };
 use drydock_drain::rollout::{condition, entries, is_complete, is_retried};
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;

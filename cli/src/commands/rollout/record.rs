@@ -15,9 +15,9 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 
 use super::text::reason_of;
+use crate::display::rollout_counts::counts;
+use crate::display::table::table;
 use crate::output::counted;
-use crate::rollout_counts::counts;
-use crate::table::table;
 use crate::terminal::printable;
 
 /// The outcome of a node that matches the selector, but is no member because it is newer than the rollout.

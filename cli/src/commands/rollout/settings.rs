@@ -4,7 +4,7 @@
 
 use drydock_client::nodemaintenance::LoadBalancers;
 use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRolloutSpec, Trigger};
-use drydock_drain::times;
+use drydock_drain::text::times;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use drydock_analysis::explain::Blocked;
 use drydock_client::noderollout::{Counts, NodeReason, Phase, RolloutNode};
-use drydock_drain::times::{ago, timestamp, until};
+use drydock_drain::text::times::{ago, timestamp, until};
 use jiff::Timestamp;
 
 use super::advice::RolloutExplanation;
 use super::progress::{RolloutProgress, RolloutState};
 use crate::commands::explain::text::FieldWriter;
-use crate::rollout_counts::{counts, done_and_untriggered};
-use crate::table::table;
+use crate::display::rollout_counts::{counts, done_and_untriggered};
+use crate::display::table::table;
 use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};
 
 const BAR: usize = 20;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use drydock_drain::budgets::{self, EvictionHealth};
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -15,10 +15,10 @@ use crate::cluster::read::{FEW_NODES, pods_on};
 use crate::commands::explain::explain_pods;
 use crate::concurrent::try_flat;
 use crate::controller::ControllerLiveness;
+use crate::display::other_drains::OtherBlockers;
+use crate::display::standing::Standing;
 use crate::error::Error;
-use crate::other_drains::OtherBlockers;
 use crate::progress::DrainBlocker;
-use crate::standing::Standing;
 
 /// Callers poll this, so it reads only the first [`FEW_NODES`] of `nodes`, and explains only the pods whose PDBs are closed.
 /// `cached_nodes` has all nodes of the cluster, or is empty.

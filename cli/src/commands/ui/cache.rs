@@ -10,7 +10,8 @@ use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::{DeadlineSetting, cordon_fields, preemption_condition};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
-use drydock_drain::{phrases, plain_names};
+use drydock_drain::phrases;
+use drydock_drain::text::plain_names;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
 use kube::api::ObjectMeta;
@@ -18,11 +19,11 @@ use kube::runtime::watcher::Event;
 use serde::Serialize;
 
 use crate::api::ApiKind;
+use crate::display::other_drains::{OtherBlockers, PodsLeft};
+use crate::display::standing::Standing;
 use crate::error::Error;
-use crate::other_drains::{OtherBlockers, PodsLeft};
 use crate::progress::DrainBlocker;
 use crate::same_cluster::SameCluster;
-use crate::standing::Standing;
 
 /// Everything that the page's state is computed from.
 #[derive(Default)]

@@ -28,7 +28,7 @@ use super::status;
 use super::unready_deletions::UnreadyPodDeletions;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::HAND_OVER_REASON;
+use crate::cache::pod::pod_condition::HAND_OVER_REASON;
 use crate::cache::request::trim;
 use crate::controllers::evictionrequest::metrics::RequestMetrics;
 use crate::last_checks::hand_over::HandOver;

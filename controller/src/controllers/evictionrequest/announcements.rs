@@ -6,8 +6,8 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines::has_given_up;
 use drydock_drain::phrases;
-use drydock_drain::plain_names;
 use drydock_drain::pods::is_application_interceptor;
+use drydock_drain::text::plain_names;
 
 use super::blocked::{Blocked, BlockedUpdate};
 use super::decide::{ActivationReason, FinishReason, RequestWarning, Step};

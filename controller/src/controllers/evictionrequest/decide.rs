@@ -27,7 +27,7 @@ use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTIO
 use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines::{GAVE_UP_ANNOTATION, delays_eviction};
 use drydock_drain::phrases::InterceptorOutcome;
-use drydock_drain::request_labels::LabelChanges;
+use drydock_drain::requests::request_labels::LabelChanges;
 use jiff::Timestamp;
 
 use self::initialize::initialize;

@@ -11,7 +11,7 @@ pub use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
 use drydock_drain::interceptors::heartbeat_policies;
 use drydock_drain::node_drain::deadlines;
-use drydock_drain::request_labels::{self, LabelChanges};
+use drydock_drain::requests::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -269,7 +269,7 @@ impl Observer {
             } else {
                 pod.is_daemon_set_pod().then_some(
                     if pod.is_tolerant_daemon_set_pod()
-                        && !drydock_drain::scheduling_gate::has_opted_in(&pod.metadata)
+                        && !drydock_drain::pods::scheduling_gate::has_opted_in(&pod.metadata)
                     {
                         EvictionExemption::TolerantDaemonSetPod
                     } else {

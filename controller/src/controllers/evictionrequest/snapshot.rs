@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_drain::interceptors::HeartbeatPolicy;
-use drydock_drain::request_labels::LabelChanges;
+use drydock_drain::requests::request_labels::LabelChanges;
 use jiff::Timestamp;
 
 use super::budget::{Budget, KnownBudgets};

@@ -14,7 +14,7 @@ use drydock_client::reason::Reason;
 use drydock_drain::history::PodOutcome;
 use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::phrases::InterceptorOutcome;
-use drydock_drain::request_labels::{self, LabelChanges};
+use drydock_drain::requests::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 

@@ -13,10 +13,10 @@ use drydock_client::evictionrequest::{
     EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION, TAINT_REQUESTER,
 };
 use drydock_client::nodemaintenance::Stage;
+use drydock_drain::maintenance::node_release::released_from;
+use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
-use drydock_drain::node_release::released_from;
-use drydock_drain::returned_nodes::returned_node;
-use drydock_drain::taints;
+use drydock_drain::requests::taints;
 use k8s_openapi::api::core::v1::Node;
 
 use super::snapshot::Suspension;

@@ -1,3 +1,11 @@
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_drain::requests::request_labels::{self, NO_BACKUP};
+use drydock_machinery::clock::{Clock, ManualClock};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde_json::{Value, json};
+
 use super::handlers::{add_handlers, affects_request, on_budget_change, queue_terminating_pods_of};
 use super::*;
 use crate::cache::request::trim;
@@ -6,12 +14,6 @@ use crate::fixtures::{
     self, Received, ReceivedRequest, api_double, clock_at, context, empty_stores, failure, merge, typed,
 };
 use crate::runtime::informer::{Change, Store};
-use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
-use drydock_drain::request_labels::{self, NO_BACKUP};
-use drydock_machinery::clock::{Clock, ManualClock};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 mod blocked_condition;
 mod faults;

@@ -34,8 +34,8 @@ use super::refusal::Refusal;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call, find};
+use crate::runtime::informer::store_index::{Indexed, Term};
 use crate::runtime::informer::{ObjectKey, Store};
-use crate::runtime::store_index::{Indexed, Term};
 use crate::runtime::sync::lock;
 
 /// The reason of the condition Ready on a pod that the controller has set unready.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_connect::objects::Api;
-use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
+use drydock_drain::requests::request_labels::{self, NO_BACKUP, RequestLabels};
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_connect::objects::Api;
+use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::nodes::is_cordoned;
-use drydock_drain::returned_nodes::returned_node;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

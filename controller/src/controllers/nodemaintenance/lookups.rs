@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::hook_name;
+use drydock_drain::hooks::wait_hooks;
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::plan::{after, protectors};
-use drydock_drain::wait_hooks;
 use drydock_machinery::names::AllowedNames;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;

@@ -6,8 +6,6 @@
 //! *request* is an EvictionRequest.
 
 pub mod act;
-mod binding;
-mod components;
 mod confirm;
 pub mod debounce;
 pub mod index;
@@ -20,14 +18,12 @@ pub mod observe;
 pub mod own_pods;
 pub mod plan;
 mod reads;
-pub mod recovery;
 pub mod register;
 pub mod replacement;
 pub mod request_facts;
 pub mod rollout_jobs;
 mod selection;
 pub mod shared;
-mod skipped_nodes;
 pub mod successor;
 #[cfg(test)]
 mod tests;
@@ -40,9 +36,9 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_connect::objects::Api;
-use drydock_drain::load_balancers::is_excluded;
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::nodes::load_balancers::is_excluded;
 use drydock_drain::plan::{DrainRules, entries, targeted_from};
+use drydock_drain::pods::own_pods::PART_OF;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::api::ListParams;
@@ -54,7 +50,6 @@ use crate::cache::stores::{Informers, Stores};
 use crate::runtime::api::call;
 use crate::runtime::informer::Change;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
-
 pub use act::DeletedRequests;
 use act::PlanExecutor;
 use confirm::Confirmer;

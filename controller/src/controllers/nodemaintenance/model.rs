@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus, PodType, Stage};
 use drydock_client::noderollout::UID_LABEL;
-use drydock_drain::agent::Agent;
-use drydock_drain::busy::DoNotEvict;
-use drydock_drain::empty_dirs::EmptyDirs;
 use drydock_drain::interceptors::ProtectionLift;
-use drydock_drain::maintenance_nodes::bound_uid;
+use drydock_drain::maintenance::agent::Agent;
+use drydock_drain::maintenance::maintenance_nodes::bound_uid;
 use drydock_drain::plan::DrainRules;
+use drydock_drain::pods::busy::DoNotEvict;
+use drydock_drain::pods::empty_dirs::EmptyDirs;
 use drydock_drain::pods::{CordonBypass, PodProfile};
 use jiff::Timestamp;
 

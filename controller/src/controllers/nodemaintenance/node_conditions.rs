@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_connect::objects::Api;
-use drydock_drain::node_conditions::{
+use drydock_drain::nodes::is_cordoned;
+use drydock_drain::nodes::node_conditions::{
     DRAIN_IN_PROGRESS, DRAINED, MAINTENANCE_IN_PROGRESS, MAINTENANCE_PLANNED, REASON, find, is_ours, removal,
 };
-use drydock_drain::nodes::is_cordoned;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
-use drydock_drain::load_balancers::{exclusion_changes, is_excluded};
-use drydock_drain::node_release::released_from;
+use drydock_drain::maintenance::node_release::released_from;
+use drydock_drain::nodes::load_balancers::{exclusion_changes, is_excluded};
 use drydock_drain::nodes::{AUTOSCALER_TAINT, is_cordoned};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;

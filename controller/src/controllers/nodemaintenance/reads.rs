@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
 use drydock_connect::objects::Api;
-use drydock_drain::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
 use drydock_machinery::names::label_value_errors;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;

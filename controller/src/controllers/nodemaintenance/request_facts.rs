@@ -4,7 +4,7 @@ use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, EVICTED, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
 };
 use drydock_client::reason::Reason;
-use drydock_drain::agent;
+use drydock_drain::maintenance::agent;
 use jiff::Timestamp;
 
 use super::model::{BlockedDeletion, RequestFacts, RequestObstacle, RequestState, RequesterDeadlines};

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
 use crate::runtime::informer::Store;
-use crate::runtime::store_index::{Indexed, Term};
+use crate::runtime::informer::store_index::{Indexed, Term};
 
 /// The index key of a maintenance that a change of any node may concern.
 const ANY_NODE: Term<'static> = Term::Class("any node");

@@ -9,7 +9,7 @@ use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, DRAINED, NodeMainten
 use drydock_client::noderollout::{
     JOB_ANNOTATION, JobAction, MEMBER_UID_ANNOTATION, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
 };
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_drain::rollout::node_to_verify;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;

@@ -12,9 +12,9 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
     Cause, Gate, GateTime, NodeRollout, NodeRolloutStatus, NodeVersions, Phase,
 };
-use drydock_drain::node_conditions;
-use drydock_drain::reboots::userspace_boot_id;
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::nodes::node_conditions;
+use drydock_drain::nodes::reboots::userspace_boot_id;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_machinery::rollout::Gates;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};

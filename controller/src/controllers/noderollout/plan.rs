@@ -1,6 +1,6 @@
 //! Plans all rollouts together: a pure function of the caches, live (uncached) reads and the time. Start at [`Planner::plan`].
 //!
-//! For each rollout, the module `advance` moves the started nodes through their phases. Then `admit` chooses the waiting nodes to
+//! For each rollout, the folder `phases` moves the started nodes through their phases. Then `admit` chooses the waiting nodes to
 //! start, subject to the rollout's `trigger` and its circuit `breaker`. `record` keeps what became of each node, `effects`
 //! derives the writes from the new status, and `report` sets the conditions. Finally `orphans` withdraws the Jobs that no rollout
 //! supervises, and `node_metadata` computes the taint and annotations that rollouts keep on nodes.
@@ -23,11 +23,8 @@
 //! - A done node is dropped from the status, to keep the status small, but only after its Node object is annotated as done or is
 //!   deleted.
 
-mod action;
 mod admit;
-mod advance;
 mod attempt;
-mod begin;
 mod breaker;
 mod budgets;
 mod confirm;
@@ -35,27 +32,24 @@ mod counts;
 mod effects;
 mod health;
 mod index;
-mod job;
-mod job_run;
 mod limits;
 mod node_metadata;
 mod orphans;
 mod pass;
+mod phases;
 mod protected;
 mod queue;
 mod quorum;
 mod record;
-mod reinstall;
 mod report;
 #[cfg(test)]
 mod tests;
 mod trigger;
-mod verify;
 
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
-use drydock_drain::returned_nodes::returned_node;
+use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, RolloutPool, entries, is_complete, is_deleting, is_finished, is_restored,
     node_to_verify,
@@ -69,6 +63,7 @@ use self::breaker::BreakerState;
 use self::index::{Index, rollout_uid_of};
 use self::limits::Limits;
 use self::pass::{NeedsRead, PlannerPass};
+use self::phases::advance;
 use self::report::Report;
 use super::children::{template_hash, uid_of};
 use super::model::{Cluster, LiveReads, Plan, RolloutPlan, Write};

@@ -298,7 +298,7 @@ async fn the_history_goes_on_without_services_and_says_so() {
     let mut recorder = recorder(&observer, &clients).await;
     let services = &observer.context.stores.services;
     services.state().failed_with(Some(403), "forbidden".to_owned());
-    tokio::time::advance(crate::runtime::watch_health::READY_GRACE).await;
+    tokio::time::advance(crate::runtime::informer::watch_health::READY_GRACE).await;
     world.evict(PRIMARY, "primary");
     world.evict("db-1", "replica");
     world.deliver(Event::Apply, "db-1", &member("db-1", "replica", &pending()));

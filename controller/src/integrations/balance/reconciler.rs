@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::Api;
-use drydock_drain::balance::{self, DEFAULT_TOPOLOGY_KEY};
 use drydock_drain::pods::is_application_interceptor;
+use drydock_drain::surge::balance::{self, DEFAULT_TOPOLOGY_KEY};
 use drydock_drain::surge::{self, deletion_cost};
 use drydock_machinery::token_bucket::TokenBucket;
 use kube::ResourceExt;

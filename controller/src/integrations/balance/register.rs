@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use drydock_drain::balance::has_opted_in;
 use drydock_drain::surge::Deployment;
+use drydock_drain::surge::balance::has_opted_in;
 
 use super::reconciler::Reconciler;
 use super::workloads::Workloads;

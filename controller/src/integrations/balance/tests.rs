@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::balance::{BALANCE_ANNOTATION, OWN_COST};
+use drydock_drain::surge::balance::{BALANCE_ANNOTATION, OWN_COST};
 use drydock_drain::surge::deletion_cost::{COST, FORMER_COST};
 use drydock_drain::surge::{DETACHED_KEY, Deployment};
 use kube::runtime::watcher::Event;

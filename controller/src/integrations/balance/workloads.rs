@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::balance;
-use drydock_drain::surge::{Deployment, InvalidAnnotation, controller_of};
+use drydock_drain::surge::{Deployment, InvalidAnnotation, balance, controller_of};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::cache::index::{Index, Key};

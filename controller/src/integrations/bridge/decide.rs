@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::Mode;
 use super::drains::BridgedDrain;
-use super::server::ServerOutage;
+use super::outages::server::ServerOutage;
 use super::verdict::{InterceptorVerdict, InterceptorWait, PassReason};
 
 /// How long at most evictions in `kube-system` wait for an unreachable drydock-apiserver. The limit is short because the server

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use drydock_connect::objects::Api;
-use drydock_drain::karpenter;
+use drydock_drain::autoscalers::karpenter;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::node_drain::drainer_of;
 use drydock_drain::node_drain::drainers::RetryBehavior;
@@ -17,7 +17,7 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::decide::{OutageDecision, decide_in_outage};
-use super::server::ServerOutage;
+use super::outages::server::ServerOutage;
 use super::verdict::{InterceptorVerdict, by_request};
 use super::{Bridge, replicas};
 use crate::cache::pod::Pod;

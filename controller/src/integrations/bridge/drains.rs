@@ -12,7 +12,7 @@ use drydock_drain::node_drain::drainers::{self, DaemonSetOrder, RetryBehavior};
 use drydock_drain::node_drain::{
     DrainEvidence, NodeDrain, ShutdownNotice, drainer_of, listed_manager, may_be_unlabeled_spot,
 };
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;

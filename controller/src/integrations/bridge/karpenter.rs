@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use drydock_connect::objects::Api;
 use drydock_drain::node_drain::NodeClaim;
 use drydock_drain::node_drain::drainers::SPOT_INTERRUPTED;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Node};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};

@@ -13,11 +13,11 @@
 //! | gather facts | the pod and its node ([`observe`]), the node's drain ([`drains`]), the facts for the last [`checks`] |
 //! | spare | the pod of a [`rollout_job`] |
 //! | in doubt | reject only where somebody has asked for [`protection`] |
-//! | detect outages | of drydock-apiserver ([`server`]), of the controller's leader ([`leaderless`]) |
+//! | detect [`outages`] | of drydock-apiserver, and of the controller's leader |
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
 //! | write | the pod's request ([`requests`]), the node's [`record`] of eviction attempts, the [`log`] |
 //! | while drydock-apiserver is down | remove the annotations ([`do_not_disrupt`]) that keep Karpenter from evicting |
-//! | in the leader | [`upkeep`] of requests while their drain lasts, counts of their [`outcomes`], the [`self_test`], reports of [`stuck_drains`] |
+//! | in the [`leader`] | upkeep of requests while their drain lasts, counts of their outcomes, the self-test, reports of stuck drains |
 //!
 //! The bridge is a validating webhook, served by every controller replica. To *fail open*, it responds with an HTTP error, so
 //! that the webhook's `failurePolicy` applies: as shipped, evictions then proceed as they would without the bridge.
@@ -32,13 +32,12 @@ mod decide;
 mod do_not_disrupt;
 mod drains;
 mod endpoint;
-mod failures;
 mod karpenter;
-mod leaderless;
+mod leader;
 mod log;
 pub mod metrics;
 mod observe;
-mod outcomes;
+mod outages;
 mod own_pods;
 mod protection;
 mod record;
@@ -48,11 +47,7 @@ mod requests;
 mod retries;
 mod review;
 mod rollout_job;
-mod self_test;
-mod server;
 mod siblings;
-mod stuck_drains;
-mod upkeep;
 mod verdict;
 
 use std::sync::Arc;
@@ -62,11 +57,11 @@ use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
 };
 use drydock_client::noderollout::NodeRollout;
-use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
-use drydock_drain::request_labels::BRIDGE_MANAGER;
+use drydock_drain::requests::request_labels::BRIDGE_MANAGER;
+use drydock_drain::text::hints::BRIDGE_PROBE_POD;
 use drydock_drain::webhooks::AdmissionWebhook;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
@@ -75,15 +70,16 @@ use tokio::time::Instant;
 use self::deadline::grace_period;
 use self::decide::{Decision, Facts, OutageDecision, decide, decide_in_outage};
 use self::drains::BridgedDrain;
-use self::failures::PodFailures;
 use self::karpenter::NodeClaimReads;
-use self::leaderless::LeaderlessTimer;
+use self::leader::outcomes;
 use self::observe::ReviewReads;
+use self::outages::failures::PodFailures;
+use self::outages::leaderless::LeaderlessTimer;
+use self::outages::server::ServerMonitor;
 use self::record::AttemptRecords;
 use self::requests::{AttemptOutcome, BridgeRequestWriter, RequestWriteStatus};
 use self::retries::ExpectedRetries;
 use self::review::{Answer, EvictionReview, retry_later};
-use self::server::ServerMonitor;
 use self::verdict::{InterceptorVerdict, InterceptorWait, PassReason, by_last_checks, passes_anyway};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;

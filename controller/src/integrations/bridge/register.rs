@@ -13,13 +13,12 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use tokio::time::sleep;
 
-use super::leaderless::LeaderlessTimer;
+use super::leader::{outcomes, self_test, stuck_drains, upkeep};
 use super::metrics::BridgeMetrics;
+use super::outages::leaderless::LeaderlessTimer;
+use super::outages::server::PROBE_INTERVAL;
 use super::record::is_recorded;
-use super::server::PROBE_INTERVAL;
-use super::{
-    Bridge, Mode, Options, READY_GRACE, REQUESTER, outcomes, record, self_test, stuck_drains, upkeep,
-};
+use super::{Bridge, Mode, Options, READY_GRACE, REQUESTER, record};
 use crate::controllers::nodemaintenance::own_pods::exemptions;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};

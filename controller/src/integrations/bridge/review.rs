@@ -2,8 +2,8 @@
 //!
 //! The format is `admission.k8s.io/v1`, as kube-apiserver posts it to a validating webhook on `pods/eviction`.
 
-use drydock_drain::hints::BRIDGE_PROBE_CAUSE;
 use drydock_drain::phrases::BRIDGE_PROBE_REPLY;
+use drydock_drain::text::hints::BRIDGE_PROBE_CAUSE;
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors};
 use serde::Deserialize;

@@ -3,7 +3,7 @@
 use drydock_client::noderollout::{NAME_LABEL, NodeReason, NodeRollout, Phase, Timeouts};
 use drydock_drain::plan::after;
 use drydock_drain::rollout::entries;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 

@@ -21,7 +21,7 @@ use crate::cache::pod::Pod;
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
 use crate::runtime::api::{Error, call};
 use crate::runtime::informer::Store;
-use crate::runtime::store_index::Term;
+use crate::runtime::informer::store_index::Term;
 
 pub(super) type ReplicaSets = Store<Slim<ReplicaSet>>;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::nodes::is_cordoned;
-use drydock_drain::scheduling_gate::is_exempt;
+use drydock_drain::pods::scheduling_gate::is_exempt;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::cache::node_state;
@@ -80,7 +80,7 @@ fn drained_node(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> O
 mod tests {
     use drydock_client::nodemaintenance::{DRAIN_TAINT, PodType, STATUS_ANNOTATION};
     use drydock_drain::plan::DrainRules;
-    use drydock_drain::scheduling_gate::{DRAIN_ANNOTATION, GATE};
+    use drydock_drain::pods::scheduling_gate::{DRAIN_ANNOTATION, GATE};
     use serde_json::{Value, json};
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use drydock_drain::scheduling_gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid_annotation};
+use drydock_drain::pods::scheduling_gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid_annotation};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::ObjectReference;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::NODE_MAINTENANCE_REQUESTER;
 use drydock_connect::objects::Api;
-use drydock_drain::scheduling_gate::{GATE, removal};
+use drydock_drain::pods::scheduling_gate::{GATE, removal};
 use kube::Client;
 use kube::api::{Patch, PatchParams, Preconditions};
 
@@ -124,7 +124,7 @@ fn log_deletion(pod: &Pod) {
 #[cfg(test)]
 mod tests {
     use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
-    use drydock_drain::node_record::NodeRecord;
+    use drydock_drain::maintenance::node_record::NodeRecord;
     use jiff::Timestamp;
     use serde_json::json;
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::scheduling_gate::GATE;
+use drydock_drain::pods::scheduling_gate::GATE;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest};
-use drydock_drain::request_labels::NOMINATIONS_MANAGER;
+use drydock_drain::requests::request_labels::NOMINATIONS_MANAGER;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use drydock_drain::preemption::Preemption;
+use drydock_drain::requests::preemption::Preemption;
 use drydock_machinery::duration::{self, InvalidDuration};
 use jiff::{SignedDuration, Timestamp};
 

@@ -5,7 +5,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use drydock_drain::preemption::{PREEMPTION_ANNOTATION, WAIT_ANNOTATION};
+use drydock_drain::requests::preemption::{PREEMPTION_ANNOTATION, WAIT_ANNOTATION};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::scheduling::v1::PriorityClass;

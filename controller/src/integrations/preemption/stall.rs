@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::PodCondition;
+use crate::cache::pod::pod_condition::PodCondition;
 use crate::runtime::informer::Change;
 
 /// A pod that the scheduler has not tried for longer than this is assumed to be blocked by something else, such as a scheduler

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::Api;
-use drydock_drain::preemption::Preemption;
-use drydock_drain::times;
+use drydock_drain::requests::preemption::Preemption;
+use drydock_drain::text::times;
 use jiff::SignedDuration;
 use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
@@ -17,7 +17,7 @@ use super::decide::{next_preemptor, nominated_node};
 use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
+use crate::cache::pod::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
 use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::{self, Error};
 use crate::runtime::conditions::whole_seconds;
@@ -143,7 +143,7 @@ impl Supervisor {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::preemption::PREEMPTION_ANNOTATION;
+    use drydock_drain::requests::preemption::PREEMPTION_ANNOTATION;
     use serde_json::Value;
 
     use super::*;

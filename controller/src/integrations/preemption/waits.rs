@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, PREEMPTION_REQUESTER, Requester};
-use drydock_drain::preemption::{PREEMPTION_ANNOTATION, Preemption, WAIT_ANNOTATION};
-use drydock_drain::request_labels::PREEMPTION_MANAGER;
+use drydock_drain::requests::preemption::{PREEMPTION_ANNOTATION, Preemption, WAIT_ANNOTATION};
+use drydock_drain::requests::request_labels::PREEMPTION_MANAGER;
 use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::pods::is_application_interceptor;
-use drydock_drain::preemption::Preemption;
+use drydock_drain::requests::preemption::Preemption;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -19,7 +19,7 @@ use super::decide::{Decision, PreemptionVerdict, VictimDeletion, decide, retry_a
 use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_condition::PodCondition;
+use crate::cache::pod::pod_condition::PodCondition;
 use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::PodToRequest;

@@ -4,9 +4,9 @@
 
 use drydock_client::evictionrequest::{EvictionRequest, TAINT_REQUESTER};
 use drydock_drain::placement::matches_taint;
-use drydock_drain::request_labels::TAINTS_MANAGER;
-use drydock_drain::returned_pods::was_evicted_long_ago;
-use drydock_drain::taints::{TAINT_ANNOTATION, no_execute};
+use drydock_drain::pods::returned_pods::was_evicted_long_ago;
+use drydock_drain::requests::request_labels::TAINTS_MANAGER;
+use drydock_drain::requests::taints::{TAINT_ANNOTATION, no_execute};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drydock_connect::flags::{List, items};
-use drydock_drain::taints::{OUTAGE_TAINTS, is_limited};
+use drydock_drain::requests::taints::{OUTAGE_TAINTS, is_limited};
 use drydock_machinery::names::label_key_errors;
 
 use super::decide::REQUESTER;

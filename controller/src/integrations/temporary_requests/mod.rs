@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
 use drydock_connect::objects::Api;
-pub use drydock_drain::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
+pub use drydock_drain::requests::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
 use kube::Client;
 use kube::api::Preconditions;
 use serde_json::{Map, Value, json};
@@ -212,7 +212,7 @@ impl ExpiringRequester {
 mod tests {
     use std::time::Duration;
 
-    use drydock_drain::request_labels::RequestLabels;
+    use drydock_drain::requests::request_labels::RequestLabels;
     use jiff::Timestamp;
 
     use super::*;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::INTERCEPTOR_BLOCKED;
 use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::reason::Reason;
-use drydock_drain::scheduling_gate::has_opted_in;
+use drydock_drain::pods::scheduling_gate::has_opted_in;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;

@@ -11,13 +11,13 @@ use drydock_client::evictionhook::{
 };
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
 use drydock_drain::hooks;
-use drydock_drain::node_conditions::{self, DRAINED};
 use drydock_drain::node_drain::is_drained_by_other;
 use drydock_drain::nodes::is_cordoned;
+use drydock_drain::nodes::node_conditions::{self, DRAINED};
 use drydock_drain::pods::UNSCHEDULABLE_TAINT;
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::pods::work::ContainerActivity;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_drain::surge::Constraints;
-use drydock_drain::work::ContainerActivity;
 use drydock_machinery::excerpt::cut;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};

@@ -17,12 +17,11 @@ use drydock_client::evictionhook::{
 use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
+use drydock_connect::objects::{Api, decode_value};
 use drydock_drain::hooks::slots;
 use drydock_drain::phrases::InterceptorOutcome;
-use drydock_drain::returned_pods::was_evicted_long_ago;
+use drydock_drain::pods::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
-
-use drydock_connect::objects::{Api, decode_value};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 

@@ -10,7 +10,7 @@ use drydock_client::interceptor::{Feed, Turn};
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
 use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
 use drydock_drain::hooks::slots;
-use drydock_drain::scheduling_gate::GATE;
+use drydock_drain::pods::scheduling_gate::GATE;
 use drydock_drain::surge::DETACHED_KEY;
 use drydock_machinery::clock::ManualClock;
 use drydock_machinery::interceptors::hook::Selection;

@@ -9,9 +9,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use drydock_connect::objects::Api;
-use drydock_drain::karpenter::node_pool;
+use drydock_drain::autoscalers::karpenter::node_pool;
 use drydock_drain::node_drain::is_being_drained;
-use drydock_drain::times;
+use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Node};
 use kube::Client;

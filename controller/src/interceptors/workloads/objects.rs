@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
-use drydock_drain::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::pods::controller;
+use drydock_drain::surge::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::surge::{
     self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION, StatefulSet,
     TIMEOUT_ANNOTATION, TemplateFacts,
@@ -21,7 +21,7 @@ use super::partial_decode;
 use crate::cache::decoding::Parts;
 use crate::cache::index::Key;
 use crate::cache::stores::Cached;
-use crate::runtime::store_index::{Indexed, Term};
+use crate::runtime::informer::store_index::{Indexed, Term};
 
 /// The fields that the interceptors read from one kind of object.
 pub(crate) trait WorkloadFacts: Clone + Debug + Default + Send + Sync + 'static {

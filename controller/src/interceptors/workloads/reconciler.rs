@@ -23,7 +23,7 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::leaves_last::TIED;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::phrases::InterceptorOutcome;
-use drydock_drain::preemption::Preemption;
+use drydock_drain::requests::preemption::Preemption;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason, Peers};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;

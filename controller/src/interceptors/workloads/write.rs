@@ -5,7 +5,7 @@
 //! from its ReplicaSet, which then creates the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
 
 use drydock_connect::objects::Api;
-use drydock_drain::karpenter::retry_without_do_not_disrupt;
+use drydock_drain::autoscalers::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::surge::{Detachment, reattach};
 use kube::Client;
 use kube::api::{ObjectMeta, Patch, PatchParams};

@@ -25,7 +25,7 @@ fn resumed(facts: &mut LastCheckFacts) {
 
 fn do_not_evict(facts: &mut LastCheckFacts) {
     facts.new_do_not_evict = Some(DoNotEvict {
-        key: drydock_drain::busy::DO_NOT_DISRUPT,
+        key: drydock_drain::pods::busy::DO_NOT_DISRUPT,
         until: None,
     });
 }

@@ -11,7 +11,7 @@ use drydock_drain::hooks::EvictionRanking;
 use drydock_drain::interceptors::is_postponed;
 use drydock_drain::node_drain::deadlines::{self, delays_eviction};
 use drydock_drain::pods::is_application_interceptor;
-use drydock_drain::times::timestamp;
+use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt;
 

@@ -5,9 +5,9 @@ use drydock_client::evictionrequest::{
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, STATUS_ANNOTATION};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_client::reason::Reason;
-use drydock_drain::busy::DO_NOT_DISRUPT;
 use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::plan::DrainRules;
+use drydock_drain::pods::busy::DO_NOT_DISRUPT;
 use serde_json::{Value, json};
 
 use super::*;

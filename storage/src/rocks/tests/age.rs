@@ -4,8 +4,8 @@ use tempfile::TempDir;
 
 use super::fixture::{TestClock, close, open, options, put, run_housekeeping, text_of};
 use crate::rocks::RocksStore;
-use crate::rocks::column_families::{Meta, STATE, Step};
-use crate::rocks::folder::engine_folder;
+use crate::rocks::disk::column_families::{Meta, STATE, Step};
+use crate::rocks::disk::folder::engine_folder;
 use crate::{Options, Revision, Store};
 
 const MINUTES: u64 = 320;

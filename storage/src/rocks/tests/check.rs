@@ -9,8 +9,8 @@ use super::fixture::{
     TestClock, check_values, close, compaction_revisions, incompressible, key, open, options, put,
     spoil_record, spoil_table, spoiled_change, text_of,
 };
-use crate::rocks::capacity::Room;
-use crate::rocks::column_families::{HISTORY, STATE, Step};
+use crate::rocks::disk::capacity::Room;
+use crate::rocks::disk::column_families::{HISTORY, STATE, Step};
 use crate::rocks::{MaintenanceError, OpenError, RocksStore, check, restore, verify};
 use crate::{At, Events, KeyRange, Options, Page, Removable, Revision, Signal, Store, StoreError};
 

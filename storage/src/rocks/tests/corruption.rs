@@ -10,10 +10,10 @@ use super::fixture::{
     TestClock, close, key, open, options, put, spoiled_change, spoiled_state, tamper, value,
 };
 use crate::record::{Committed, Place, Records, finish_change, finish_state};
-use crate::rocks::column_families::{Access, Engine, Meta, Recovery, Step};
-use crate::rocks::folder::engine_folder;
+use crate::rocks::disk::column_families::{Access, Engine, Meta, Recovery, Step};
+use crate::rocks::disk::folder::engine_folder;
+use crate::rocks::disk::volume::Volume;
 use crate::rocks::housekeeping::Stop;
-use crate::rocks::volume::Volume;
 use crate::rocks::{MaintenanceError, OpenError, RocksStore, recover, restore, verify, verify_backup};
 use crate::seal::{Seal, SealError, Sealed, Unsealed};
 use crate::{

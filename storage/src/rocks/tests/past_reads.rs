@@ -3,8 +3,9 @@
 use tempfile::TempDir;
 
 use super::fixture::{TestClock, open, put, run_housekeeping, value};
-use crate::rocks::column_families::HISTORY;
-use crate::rocks::{history, read};
+use crate::rocks::disk::column_families::HISTORY;
+use crate::rocks::disk::history;
+use crate::rocks::read;
 use crate::{At, KeyRange, Page, Revision, Store, StoreError, Value};
 
 /// Files of history are removed whatever snapshots exist: a read that meets the gap is late, nothing is corrupted.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::fixture::{TestClock, close, key, open, value};
-use crate::rocks::column_families::{Access, Engine, Recovery, Step};
+use crate::rocks::disk::column_families::{Access, Engine, Recovery, Step};
 use crate::rocks::error::EngineError;
 use crate::{Outcome, Revision, Store as _, StoreError, Transaction, Value};
 

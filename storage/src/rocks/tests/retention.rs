@@ -9,7 +9,7 @@ use super::fixture::{
     GRACE, SplitClock, TestClock, close, compaction_revisions, key, open, options, put, put_each_second,
     run_housekeeping, series, value, with_free,
 };
-use crate::rocks::column_families::HISTORY;
+use crate::rocks::disk::column_families::HISTORY;
 use crate::rocks::{RocksStore, restore};
 use crate::{At, FreeSpace, KeyRange, Options, Page, Revision, Store, StoreError, Transaction};
 

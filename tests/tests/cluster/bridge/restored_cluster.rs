@@ -1,7 +1,7 @@
 //! The cluster's etcd is restored from before a drain, and Drydock's store is not.
 
 use anyhow::{Result, ensure};
-use drydock_drain::returned_pods::was_evicted_long_ago;
+use drydock_drain::pods::returned_pods::was_evicted_long_ago;
 use drydock_tests::cluster::{Component, Options, Part};
 use serde_json::Value;
 use tokio::process::Command;

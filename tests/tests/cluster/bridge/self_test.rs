@@ -1,8 +1,8 @@
 //! The leader's own test of the bridge, through a real kube-apiserver.
 
 use anyhow::{Result, ensure};
-use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::self_test::FAILURE_ANNOTATION;
+use drydock_drain::text::hints::BRIDGE_PROBE_POD;
 use drydock_tests::calls::Caller;
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::NAMESPACE;

@@ -1,6 +1,6 @@
 //! A generated workload, and its objects.
 
-use drydock_drain::busy::SAFE_TO_EVICT;
+use drydock_drain::pods::busy::SAFE_TO_EVICT;
 use serde_json::{Value, json};
 
 use crate::fixture::{

@@ -1,7 +1,7 @@
 //! Drydock stays able to finish and undo a drain, with the real scheduler. A `StatefulSet` stands in for the server's pod.
 
 use anyhow::{Result, ensure};
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_release::{Mark, release};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{NAMESPACE, Part};
 use serde_json::{Value, json};

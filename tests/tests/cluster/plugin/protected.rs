@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
-use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
+use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
-use drydock_drain::reboots::BLOCKED_ANNOTATION;
+use drydock_drain::nodes::reboots::BLOCKED_ANNOTATION;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use drydock_client::evictionrequest;
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_release::{Mark, release};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! What a seed draws, and its objects. Scenes are small, because thousands are played.
 
 use anyhow::{Result, ensure};
-use drydock_drain::own_pods::PART_OF;
+use drydock_drain::pods::own_pods::PART_OF;
 use drydock_tests::cluster::NAMESPACE as OWN_NAMESPACE;
 use drydock_tests::lock;
 use fastrand::Rng;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_analysis::preflight::{PackedPod, SelectorIndex};
 use drydock_drain::budgets;
-use drydock_drain::names::truncated;
+use drydock_drain::text::names::truncated;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use drydock_analysis::packed::PackedText;
 use drydock_analysis::preflight::PackedPod;
 use drydock_connect::objects::decode;
-use drydock_drain::names::truncated;
 use drydock_drain::pods;
+use drydock_drain::text::names::truncated;
 use drydock_machinery::codec::yaml;
 use serde_json::Value;
 

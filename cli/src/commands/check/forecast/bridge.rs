@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use drydock_analysis::preflight::check::{UpgradeEffect, WorkloadPrediction};
-use drydock_drain::hints::DOCTOR;
+use drydock_drain::text::hints::DOCTOR;
 use serde::Serialize;
 
 use super::Forecast;

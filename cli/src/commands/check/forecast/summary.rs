@@ -3,7 +3,7 @@
 use drydock_analysis::preflight::check::UpgradeOutcome;
 use serde::Serialize;
 
-use crate::table::table;
+use crate::display::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap, wrap_with};
 
 /// The prefix of each continuation line of a finding. A finding can contain text that tenants wrote, which without the prefix

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::names::truncated;
+use drydock_drain::text::names::truncated;
 use serde_json::{Value, json};
 
 use crate::api::ApiKind;

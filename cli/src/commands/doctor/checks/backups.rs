@@ -1,6 +1,6 @@
 //! Checks whether scheduled backups are failing, from the Events that Drydock's server records on its `APIService`.
 
-use drydock_drain::times::ago;
+use drydock_drain::text::times::ago;
 use jiff::Timestamp;
 
 use super::{Check, Facts, Finding, Fix, SERVER};

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::placement::{Pinned, Placement, Volumes};
 use drydock_drain::self_test::NAMESPACE_FLAG;
+use drydock_drain::text::hints::BRIDGE_PROBE_POD;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};

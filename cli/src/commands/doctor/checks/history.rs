@@ -2,7 +2,7 @@
 //! server has lost data.
 
 use super::{Check, Facts, Finding, Fix};
-use crate::data_loss::RESTORE_FIRST;
+use crate::display::data_loss::RESTORE_FIRST;
 use crate::error::Error;
 
 pub(super) const DATA: Check = Check("Data");

@@ -1,6 +1,6 @@
 //! Checks that the controller's memory request is large enough for the number of pods in the cluster.
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::policy_expression::Quantity;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 

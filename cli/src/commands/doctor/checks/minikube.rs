@@ -7,7 +7,7 @@
 //! [host-path]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/volume/hostpath/host_path.go
 
 use drydock_drain::placement;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use serde_json::json;

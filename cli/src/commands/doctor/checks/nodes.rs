@@ -7,11 +7,12 @@ use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, NodeMaintenance, RESTORED, Stage,
 };
 use drydock_client::noderollout::NodeRollout;
-use drydock_drain::hints::hint;
-use drydock_drain::node_record::is_under_maintenance;
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_record::is_under_maintenance;
+use drydock_drain::maintenance::node_release::{Mark, release};
+use drydock_drain::pods::pod_fields;
 use drydock_drain::rollout::is_complete;
-use drydock_drain::{pod_fields, surge};
+use drydock_drain::surge;
+use drydock_drain::text::hints::hint;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 

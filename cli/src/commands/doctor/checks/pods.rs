@@ -1,7 +1,7 @@
 //! Helpers that tell whether one of Drydock's pods is really running.
 
 use drydock_drain::placement;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;

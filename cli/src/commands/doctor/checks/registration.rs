@@ -4,7 +4,8 @@
 //! The installer is the component that registers the `APIService`. The stand-in is an optional endpoint of the installer. While
 //! the server is down, the installer points the `APIService` at the stand-in, so that namespaces can still be deleted.
 
-use drydock_drain::{pod_fields, stand_in};
+use drydock_drain::pods::pod_fields;
+use drydock_drain::stand_in;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceCondition};
 

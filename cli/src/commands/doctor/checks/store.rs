@@ -1,7 +1,7 @@
 //! Checks that all of Drydock's servers use the same store (the embedded RocksDB or etcd). Also warns if the server seems to have
 //! gone back to the embedded store after a migration to etcd.
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 

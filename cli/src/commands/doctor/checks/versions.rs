@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
 use crate::components;

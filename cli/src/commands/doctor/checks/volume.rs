@@ -3,7 +3,7 @@
 
 use drydock_client::nodemaintenance::NodeSelector;
 use drydock_drain::placement::is_node_ready;
-use drydock_drain::pod_fields;
+use drydock_drain::pods::pod_fields;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;

@@ -1,7 +1,8 @@
 //! Checks that the pods of each of Drydock's components run, and finds the cause if they do not.
 
-use drydock_drain::pod_fields;
-use drydock_drain::{node_release, placement};
+use drydock_drain::maintenance::node_release;
+use drydock_drain::placement;
+use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::pods::{is_on_unready_node, runs};

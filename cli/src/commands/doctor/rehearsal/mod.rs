@@ -14,9 +14,9 @@ use std::time::Duration;
 use drydock_analysis::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::{self, Api};
-use drydock_drain::karpenter::retry_without_do_not_disrupt;
-use drydock_drain::pod_fields;
-use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
+use drydock_drain::autoscalers::karpenter::retry_without_do_not_disrupt;
+use drydock_drain::pods::pod_fields;
+use drydock_drain::requests::request_labels::{BRIDGE_MANAGER, MANAGER};
 use drydock_drain::self_test::NO_UID;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -425,7 +425,7 @@ fn timed(sent: DryRunAttempt, start: Instant) -> DryRunAttempt {
 fn absent_pod(namespace: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),
-        name: Some(drydock_drain::hints::BRIDGE_PROBE_POD.to_owned()),
+        name: Some(drydock_drain::text::hints::BRIDGE_PROBE_POD.to_owned()),
         uid: Some(NO_UID.to_owned()),
         ..ObjectMeta::default()
     }

@@ -9,11 +9,11 @@ use drydock_analysis::explain::{
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
 use drydock_drain::phrases;
-use drydock_drain::plain_names;
-use drydock_drain::times::{ago, until};
+use drydock_drain::text::plain_names;
+use drydock_drain::text::times::{ago, until};
 use jiff::Timestamp;
 
-use crate::standing::Standing;
+use crate::display::standing::Standing;
 use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// The column at which the value of a field begins, after its label.

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::Counts;
 use drydock_drain::history::{Outcome, RecordingGap, WorkloadEffect};
-use drydock_drain::times;
+use drydock_drain::text::times;
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::{DisruptionRow, NodeRow, Report, seconds};
+use crate::display::rollout_counts;
+use crate::display::table::table;
 use crate::output::{abridged, counted};
-use crate::rollout_counts;
-use crate::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// How many gaps in the recording a report lists without `-o wide`.

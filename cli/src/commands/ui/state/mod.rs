@@ -17,12 +17,11 @@ use self::nodes::Zone;
 use self::other_drains::OtherDrain;
 use self::rollouts::ShownRollout;
 use super::cache::{Cache, Eviction, Health, WatchStatus};
-
-use crate::data_loss::{DataLossWarning, data_loss_warnings};
+use crate::display::data_loss::{DataLossWarning, data_loss_warnings};
+use crate::display::standing::Standing;
 use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::restored;
 use crate::same_cluster::SameCluster;
-use crate::standing::Standing;
 
 /// The most rows that the browser gets in each of these lists: blockers, evictions, and other programs' drains.
 const MAX_ROWS: usize = 200;

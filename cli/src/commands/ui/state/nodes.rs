@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::node_record::{NodeRecord, record};
+use drydock_drain::maintenance::node_record::{NodeRecord, record};
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;

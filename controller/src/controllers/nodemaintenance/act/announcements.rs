@@ -1,6 +1,6 @@
 //! The texts of the Events that the maintenance planner emits, and of the Event about a node that is repeatedly uncordoned.
 
-use drydock_drain::request_labels::MANAGER;
+use drydock_drain::requests::request_labels::MANAGER;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::controllers::nodemaintenance::model::MaintenanceEvent;

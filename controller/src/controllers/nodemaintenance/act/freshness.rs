@@ -2,7 +2,7 @@
 //! is canceled meanwhile must not request another eviction.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::node_release::released_from;
+use drydock_drain::maintenance::node_release::released_from;
 
 use crate::cache::node_state::NodeRecord;
 use crate::cache::stores::Stores;

@@ -2,7 +2,7 @@
 
 use drydock_client::nodemaintenance::RELEASED_ANNOTATION;
 use drydock_connect::objects::{self, Api};
-use drydock_drain::scale_down::ScaleDownProtector;
+use drydock_drain::autoscalers::scale_down::ScaleDownProtector;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use drydock_client::evictionrequest::{self, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::metadata::Lean;
 use drydock_connect::objects::Api;
-use drydock_drain::request_labels::{self, RequestLabels};
+use drydock_drain::requests::request_labels::{self, RequestLabels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Preconditions;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::own_pods::{Verdict, is_serving, other_replicas, verdict};
 use drydock_drain::placement::Placement;
+use drydock_drain::pods::own_pods::{Verdict, is_serving, other_replicas, verdict};
 use drydock_drain::surge::Detachment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;

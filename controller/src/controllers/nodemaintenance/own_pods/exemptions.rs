@@ -23,7 +23,7 @@ use drydock_connect::objects::Api;
 use drydock_drain::node_drain::{
     Attempts, cordon_manager, drainer_of, is_being_drained, is_drained_by_other, listed_manager, signaled_at,
 };
-use drydock_drain::times::is_recent;
+use drydock_drain::text::times::is_recent;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_connect::objects::Api;
-use drydock_drain::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_drain::placement::{Placement, Volumes, claims};
+use drydock_drain::pods::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_drain::stand_in::server_service;
 use drydock_machinery::names::API_SERVICE;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};

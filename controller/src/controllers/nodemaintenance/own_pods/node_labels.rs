@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drydock_connect::objects::Api;
-use drydock_drain::cordoned_label::correction;
+use drydock_drain::node_drain::cordoned_label::correction;
 use drydock_drain::nodes::CORDONED_LABEL;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;

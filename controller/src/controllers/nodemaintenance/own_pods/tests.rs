@@ -362,7 +362,7 @@ fn a_pod_that_is_surged_keeps_its_replicas() {
         serde_json::from_value(json!({"metadata": metadata})).unwrap()
     });
     assert_eq!(
-        drydock_drain::own_pods::other_replicas(&pods[0], &pods).count(),
+        drydock_drain::pods::own_pods::other_replicas(&pods[0], &pods).count(),
         1
     );
 }

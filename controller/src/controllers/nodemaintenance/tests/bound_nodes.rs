@@ -1,7 +1,7 @@
 //! A maintenance that is bound to the UID of a Node.
 
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, UID_LABEL};
-use drydock_drain::agent::NODE_UID_ANNOTATION;
+use drydock_drain::maintenance::agent::NODE_UID_ANNOTATION;
 
 use super::*;
 

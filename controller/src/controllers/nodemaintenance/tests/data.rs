@@ -1,7 +1,7 @@
 //! A drain loses no data: it waits for volumes to detach, and keeps the pods that it was told to protect.
 
-use drydock_drain::busy::SAFE_TO_EVICT;
-use drydock_drain::empty_dirs::DISPOSABLE_VOLUMES;
+use drydock_drain::pods::busy::SAFE_TO_EVICT;
+use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
 
 use super::*;
 

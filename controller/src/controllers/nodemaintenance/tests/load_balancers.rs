@@ -1,7 +1,7 @@
 //! The exclusion of drained nodes from external load balancers.
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL as LABEL, EXCLUDED_LABEL};
-use drydock_drain::node_release::{Mark, release};
+use drydock_drain::maintenance::node_release::{Mark, release};
 use drydock_machinery::rollout::selector_of;
 
 use super::*;

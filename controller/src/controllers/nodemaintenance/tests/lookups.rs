@@ -1,6 +1,6 @@
 //! A lookup of interceptors that has no answer neither starts nor cancels an eviction.
 
-use drydock_drain::busy::SAFE_TO_EVICT;
+use drydock_drain::pods::busy::SAFE_TO_EVICT;
 
 use super::*;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drydock_client::noderollout::GatePrometheus;
 use drydock_connect::{Options, Target};
-use drydock_drain::request_labels::MANAGER;
+use drydock_drain::requests::request_labels::MANAGER;
 use drydock_drain::rollout::alerts::with_current_exclusions;
 use http::HeaderMap;
 use jiff::SignedDuration;

@@ -11,9 +11,9 @@ use drydock_client::noderollout::{
     BlockedReason, Cause, GateTime, MAX_LISTED_NODES, NodeReason, NodeRollout, Phase, RolloutNode, Until,
     Workload,
 };
-use drydock_drain::agent::Agent;
+use drydock_drain::maintenance::agent::Agent;
+use drydock_drain::nodes::reboots;
 use drydock_drain::plan::after;
-use drydock_drain::reboots;
 use drydock_drain::rollout::{
     PostponedNodes, RolloutMember, RolloutNodeMetadata, RolloutPool, UnavailableReason, until,
 };

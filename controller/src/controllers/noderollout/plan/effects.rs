@@ -15,9 +15,9 @@ use drydock_drain::rollout::{
 use serde_json::json;
 
 use super::attempt::NodeAttempt;
-use super::job_run::JobRun;
 use super::pass::{NeedsRead, PlannerPass};
-use super::{job, reinstall};
+use super::phases::job_run::JobRun;
+use super::phases::{job, reinstall};
 use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 use crate::controllers::noderollout::template;

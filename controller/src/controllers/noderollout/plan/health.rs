@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drydock_client::noderollout::{NodeReason, ReadyAtStart, RolloutNode};
-use drydock_drain::karpenter::node_pool;
+use drydock_drain::autoscalers::karpenter::node_pool;
 use drydock_drain::rollout::is_control_plane;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;

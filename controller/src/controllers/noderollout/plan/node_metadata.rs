@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, Phase, RolloutNode, Until};
-use drydock_drain::node_release::released_from;
+use drydock_drain::maintenance::node_release::released_from;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, RolloutPool, entries, holds_slot, is_deleting, is_finished, is_restored,
     node_to_verify, until,

@@ -7,9 +7,9 @@ use drydock_drain::rollout::{is_deleting, is_restored};
 use k8s_openapi::api::batch::v1::Job;
 
 use super::attempt::is_drained;
-use super::job::JOB_POLL;
-use super::job_run::{JobRun, has_ended};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
+use super::phases::job::JOB_POLL;
+use super::phases::job_run::{JobRun, has_ended};
 use super::quorum::QuorumChecks;
 use crate::controllers::nodemaintenance::rollout_jobs;
 use crate::controllers::noderollout::children::{is_ended, name_of, rollout_of, uid_of};

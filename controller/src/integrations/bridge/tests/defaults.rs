@@ -14,7 +14,7 @@ use super::relists::relisting;
 use super::*;
 use crate::interceptors::workloads::objects::Slim;
 use crate::runtime::informer::Informer;
-use crate::runtime::recovery::WatchImportance;
+use crate::runtime::informer::recovery::WatchImportance;
 
 const PASSED: Answer = Answer::Allow { warning: None };
 

@@ -9,7 +9,7 @@ use http_body_util::BodyExt as _;
 use super::drains::{all, at, cordoned, cordoned_by, node, replica, surging};
 use super::*;
 use crate::runtime::informer::Informer;
-use crate::runtime::recovery::WatchImportance;
+use crate::runtime::informer::recovery::WatchImportance;
 
 /// Returns a bridge whose calls with this HTTP method take `delay`, the count of such calls that have ended, and its clock. Calls
 /// to the path of the node `one` are not delayed.
@@ -329,7 +329,8 @@ async fn while_the_caches_catch_up_evictions_wait_until_the_list_stalls_also_tho
 
 #[tokio::test(start_paused = true)]
 async fn without_the_server_a_mark_holds_karpenter_no_longer_than_the_bridge_would() {
-    let mark = drydock_drain::karpenter::set_do_not_disrupt(&typed(json!({})), Some(at(0)), at(0));
+    let mark =
+        drydock_drain::autoscalers::karpenter::set_do_not_disrupt(&typed(json!({})), Some(at(0)), at(0));
     let marked = all(&[&detached(1), &json!({"metadata": {"annotations": mark}})]);
     for (replacements, second, expected) in [(0, 59, false), (0, 60, true), (2, 0, true)] {
         let stores = stores(&marked, Some(surging(1)));
@@ -348,7 +349,8 @@ async fn without_the_server_a_mark_holds_karpenter_no_longer_than_the_bridge_wou
         clock.set(at(second));
         bridge.release_annotated_pods().await;
         let patch = patch_of(&received, "web").unwrap_or_default();
-        let removed = patch["metadata"]["annotations"].get(drydock_drain::karpenter::DO_NOT_DISRUPT);
+        let removed =
+            patch["metadata"]["annotations"].get(drydock_drain::autoscalers::karpenter::DO_NOT_DISRUPT);
         assert_eq!(removed == Some(&Value::Null), expected, "{replacements} {second}");
     }
 }

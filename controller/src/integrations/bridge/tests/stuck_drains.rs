@@ -2,9 +2,9 @@
 
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 
-use super::super::stuck_drains::counts;
 use super::drains::{all, at, cordoned_by, node, replica, surging};
 use super::*;
+use crate::integrations::bridge::leader::stuck_drains::counts;
 use crate::runtime::events::EventRecorder;
 
 /// A node that kubectl cordoned at the Unix epoch, with attempts from second `since` until second 60.

@@ -1,16 +1,16 @@
 //! Tests of how the leader maintains the bridge's EvictionRequests and node annotations during and after a drain.
 
-use drydock_drain::karpenter;
+use drydock_drain::autoscalers::karpenter;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 
-use super::super::upkeep::Upkeep;
 use super::drains::{
     KARPENTER, all, at, cordoned, drifted, hook, node, on_node, recorded, replica, spot_notice, surging,
     tainted, under_karpenter,
 };
 use super::outages::{detached, without_server};
 use super::*;
+use crate::integrations::bridge::leader::upkeep::Upkeep;
 
 /// An EvictionRequest that the bridge has made for the pod `web`, in a drain by this drainer.
 fn for_drainer(drainer: Option<&str>) -> Value {

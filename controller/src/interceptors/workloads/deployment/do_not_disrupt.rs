@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use drydock_drain::karpenter;
+use drydock_drain::autoscalers::karpenter;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 

@@ -22,9 +22,9 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_drain::autoscalers::karpenter::node_pool;
 use drydock_drain::budgets::{EvictionHealth, rejection};
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::karpenter::node_pool;
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
     self, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, Detachment, DoubleCount, NoSurgeReason, PodFacts,

@@ -4,7 +4,7 @@
 //! A surge starts a pod's replacement before the pod is evicted, by *detaching* the pod from its ReplicaSet.
 
 use drydock_drain::surge::Deployment;
-use drydock_drain::times::plausible;
+use drydock_drain::text::times::plausible;
 use jiff::Timestamp;
 
 use crate::interceptors::workloads::model::{WorkloadPod, active};

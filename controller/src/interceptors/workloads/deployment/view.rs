@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_drain::surge::{Deployment, Detachment};
-use drydock_drain::times;
+use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::older::{exclude_unsafe_reattachments, older};

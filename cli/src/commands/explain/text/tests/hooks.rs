@@ -1,6 +1,6 @@
 //! Tests of `explain` for EvictionHooks, pods with a do-not-evict annotation, and requesters with a deadline.
 
-use drydock_drain::preemption::PREEMPTION_ANNOTATION;
+use drydock_drain::requests::preemption::PREEMPTION_ANNOTATION;
 
 use super::*;
 
@@ -89,7 +89,7 @@ fn a_taint_is_named_as_the_requester_with_its_deadline() {
     let deadline = "2026-01-01T00:12:00Z";
     request.spec.requesters[1] = typed(json!({"name": "taint.drydock", "deadline": deadline}));
     let notice = json!({"by": "example.com/spot", "until": deadline}).to_string();
-    request.metadata.annotations = typed(json!({drydock_drain::taints::TAINT_ANNOTATION: notice}));
+    request.metadata.annotations = typed(json!({drydock_drain::requests::taints::TAINT_ANNOTATION: notice}));
     Scene::new(Some(pod(&json!({}))), Some(request)).says(
         &format!("taint.drydock (the node's taint example.com/spot; the pod is deleted by {deadline})"),
         "k8s.io (the node's",

@@ -1,7 +1,7 @@
 //! Static pods on nodes with a node agent.
 
 use drydock_client::nodeagent::{POD_ANNOTATION, STATIC_PODS_ANNOTATION};
-use drydock_drain::agent::Agent;
+use drydock_drain::maintenance::agent::Agent;
 use serde_json::json;
 
 use super::*;

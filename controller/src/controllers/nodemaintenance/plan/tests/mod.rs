@@ -16,20 +16,21 @@ mod status;
 mod waits;
 mod worked_example;
 
-use super::plan;
-use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
-use crate::controllers::nodemaintenance::model::{
-    ClusterState, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodController, PodFacts,
-    PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
-};
-use crate::controllers::nodemaintenance::recovery::recover_records;
-use crate::runtime::conditions::whole_seconds;
 use drydock_client::nodemaintenance::{
     DrainPlanEntry, NodeMaintenanceSpec, NodeMaintenanceStatus, PodType, Stage,
 };
 use drydock_drain::plan::{DrainRules, after};
 use drydock_drain::pods::CordonBypass;
 use jiff::Timestamp;
+
+use super::plan;
+use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
+use crate::controllers::nodemaintenance::model::{
+    ClusterState, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodController, PodFacts,
+    PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
+};
+use crate::controllers::nodemaintenance::observe::recovery::recover_records;
+use crate::runtime::conditions::whole_seconds;
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_000_000).unwrap()

@@ -1,5 +1,5 @@
-use drydock_drain::empty_dirs::EmptyDirs;
 use drydock_drain::interceptors::ProtectionLift;
+use drydock_drain::pods::empty_dirs::EmptyDirs;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The nodes that a maintenance skips, because the maintenance was restored from a backup, or the node was released by force.
 
 use super::*;
-use crate::controllers::nodemaintenance::skipped_nodes::skip_nodes;
+use crate::controllers::nodemaintenance::observe::skipped_nodes::skip_nodes;
 
 /// A maintenance that drains two nodes with a pod each. The second node has lost its cordon and its status annotation, as if it
 /// had returned to service.

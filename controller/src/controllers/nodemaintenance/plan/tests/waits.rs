@@ -1,5 +1,5 @@
 use drydock_client::evictionhook::NAME_LABEL;
-use drydock_drain::busy::{DO_NOT_DISRUPT, DoNotEvict};
+use drydock_drain::pods::busy::{DO_NOT_DISRUPT, DoNotEvict};
 use serde_json::{Value, json};
 
 use super::*;

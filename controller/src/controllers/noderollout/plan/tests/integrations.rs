@@ -2,7 +2,7 @@
 
 use drydock_client::nodemaintenance::{RELEASED_ANNOTATION, RESTORED_ANNOTATION};
 use drydock_client::noderollout::{BLOCKED, COMPLETE};
-use drydock_drain::reboots::BOOT_ANNOTATION;
+use drydock_drain::nodes::reboots::BOOT_ANNOTATION;
 use drydock_drain::rollout::condition;
 use kube::ResourceExt;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Tests how a rollout treats nodes with a *busy* pod (one with a do-not-evict annotation), or with a pod that an EvictionHook's
 //! `group.last` selects.
 
-use drydock_drain::busy::DO_NOT_DISRUPT;
+use drydock_drain::pods::busy::DO_NOT_DISRUPT;
 use serde_json::{Value, json};
 
 use super::world::World;

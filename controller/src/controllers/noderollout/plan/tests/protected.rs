@@ -1,8 +1,8 @@
 //! Tests how a rollout treats nodes with a pod that its drains may not evict.
 
 use drydock_client::noderollout::COMPLETE;
-use drydock_drain::busy::DO_NOT_DISRUPT;
 use drydock_drain::interceptors::ProtectionLift;
+use drydock_drain::pods::busy::DO_NOT_DISRUPT;
 use serde_json::{Value, json};
 
 use super::world::{World, is_cordoned};

@@ -2,7 +2,7 @@
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
-use drydock_drain::reboots::BLOCKED_ANNOTATION;
+use drydock_drain::nodes::reboots::BLOCKED_ANNOTATION;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 

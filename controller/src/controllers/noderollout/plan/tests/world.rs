@@ -8,9 +8,10 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
+pub(super) use drydock_drain::nodes::is_cordoned;
+use drydock_drain::nodes::reboots::BLOCKED_ANNOTATION;
 use drydock_drain::placement::is_node_ready;
-use drydock_drain::reboots::BLOCKED_ANNOTATION;
-use drydock_drain::request_labels::RequestLabels;
+use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_drain::rollout::{RolloutNodeMetadata, condition, entries};
 use drydock_machinery::rollout::{Gates, selector_of};
 use jiff::Timestamp;
@@ -41,7 +42,6 @@ use crate::controllers::noderollout::surges::SurgePredictor;
 use crate::controllers::noderollout::workloads::WorkloadPodCounts;
 use crate::fixtures::{merge, typed};
 use crate::runtime::informer::{Change, Store};
-pub(super) use drydock_drain::nodes::is_cordoned;
 
 pub(super) type Objects<K> = BTreeMap<String, Arc<K>>;
 
