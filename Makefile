@@ -254,10 +254,18 @@ test-next: test-tools cluster-binaries ## Runs the cluster suite on the next Kub
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored bridge::native
 
-TEST_ALL := test test-ci test-integrations test-nodes test-packages test-oldest test-next
+.PHONY: test-benchmarks
+# Without a selection, the benchmark runs every scenario of bench-drain. A missed goal does not fail it.
+test-benchmarks: SMALLEST := PODS=10 NODES=3 FINISHED=10 LIVE=2 SECONDS=1 GROUPS=1 SIZES=500 REVIEWS=3 NAMESPACES=1
+test-benchmarks: tools cluster-binaries ## Runs each scenario of bench-drain once, small and unoptimized, and judges no times
+	@$(BUILD_TESTS) --bins --bench drain >/dev/null
+	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
+		DRYDOCK_DRAIN='' $(addprefix DRYDOCK_DRAIN_,$(SMALLEST)) $(CARGO_TEST) --bench drain -- --bench
+
+TEST_ALL := test test-ci test-integrations test-benchmarks test-nodes test-packages test-oldest test-next
 
 .PHONY: test-all
-test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-oldest and test-next; continues after a failure; needs root
+test-all: ## Runs test, test-ci, test-integrations, test-benchmarks, test-nodes, test-packages, test-oldest and test-next; continues after a failure; needs root
 	@.ci/phases.sh --keep-going $(TEST_ALL)
 
 .PHONY: crash

@@ -11,7 +11,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-        - {job: suites, phases: test test-ci drains oracle refusals}
+        - {job: suites, phases: test test-ci test-benchmarks drains oracle refusals}
         - {job: integrations, phases: test-integrations}
         - {job: nodes, phases: test-nodes}
         - {job: versions, phases: test-oldest test-next}

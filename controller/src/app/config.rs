@@ -32,8 +32,8 @@ pub struct Config {
     /// Leader election; `None` acts without a Lease.
     pub election: Option<ElectionConfig>,
     /// The namespace of the Lease. A process with `--kubeconfig` stores the history of drains in this namespace. A process
-    /// without that flag stores the history in its service account's namespace. `None` turns the history off in both cases.
-    pub history_namespace: Option<String>,
+    /// without that flag stores the history in its service account's namespace.
+    pub history_namespace: String,
     /// The address of the HTTPS port that serves health checks, metrics and webhooks.
     pub address: SocketAddr,
     /// The paths of health checks and metrics that need no authorization. The others need the bearer token of a user who has
@@ -203,9 +203,6 @@ struct Flags {
     /// prefix of Argo CD, Flux, kapp or Velero, such as argocd.argoproj.io/, are never copied.
     #[arg(long, env = "DRYDOCK_EXCLUDED_LABEL_PREFIXES", value_name = "PREFIXES")]
     excluded_label_prefixes: Vec<List<String>>,
-    /// For the benchmark that measures what the history of drains costs.
-    #[arg(long, env = "DRYDOCK_DEBUG_WITHOUT_HISTORY", hide = true)]
-    debug_without_history: bool,
     #[command(flatten)]
     controllers: Controllers,
     /// A YAML file of flags and their values.
@@ -345,8 +342,7 @@ impl Flags {
         Ok(Config {
             kubeconfig: self.kubeconfig,
             apiserver_kubeconfig: self.apiserver_kubeconfig,
-            history_namespace: (!self.debug_without_history)
-                .then(|| self.leader_elect_resource_namespace.clone()),
+            history_namespace: self.leader_elect_resource_namespace.clone(),
             election: self.leader_elect.then_some(ElectionConfig {
                 namespace: self.leader_elect_resource_namespace,
                 timing,

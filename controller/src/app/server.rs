@@ -178,12 +178,9 @@ pub async fn run_until(
         registrations: Registrations::default(),
     };
     registry.share(machine.dialer());
-    if let Some(namespace) = config.history_namespace {
-        let recorder = config.election.clone();
-        let recorder =
-            recorder.map(|one| history::Candidate::new(one.namespace, identity.clone(), one.timing));
-        history::register(&mut registry, namespace, recorder);
-    }
+    let recorder = config.election.clone();
+    let recorder = recorder.map(|one| history::Candidate::new(one.namespace, identity.clone(), one.timing));
+    history::register(&mut registry, config.history_namespace, recorder);
     config.controllers.register(&mut registry);
     let tls = TlsFiles {
         serving: config.certificate,

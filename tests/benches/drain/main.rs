@@ -9,19 +9,12 @@
 //! | `small` | one pod compared with a bare eviction, one node compared with `kubectl drain` |
 //! | `bridge` | the eviction of a pod without interceptors or surge, with and without the bridge |
 //! | `upgrade` | how many single replicas leave unsurged when `kubectl drain` takes all nodes at once through the bridge |
-//! | `surge` | writes, CPU and memory per pod for 100 and 1,000 Deployments |
-//! | `hooks` | writes, CPU and memory per pod for 100 and 1,000 EvictionHooks over ten pods each |
 //! | `tenant` | the time of a drain with 100 usual hooks, with and without the 100 costliest hooks in another namespace |
-//! | `balance` | patches and memory per pod of balanced scale-down, for 100 and 1,000 replicas |
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
-//! | `history` | what the history of drains adds to the CPU and memory of the controller when every workload goes down, and its size |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
-//! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
 //! | `preemption` | the time to preempt a pod without interceptors, with and without the webhook |
 //! | `moves` | pod moves and time of a rollout, compared with a loop of `kubectl drain` |
-//! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //! | `quorums` | a rollout of 100 nodes with quorums on local volumes, compared with its lower bound |
-//! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster |
 //! | `remote` | over 150 ms and 10 Mbit/s: the round trips of `check`, `doctor` and `drain`, and the time and bytes of `check`, compared with `kubectl get pods`; on loopback, `check` compared with an older plugin |
 //! | `doctor` | the time of `doctor`, with and without its rehearsal of surges |
 //! | `large-plugin` | memory of `drain`, `preflight` and `check` in generated clusters of 500 and 5,000 nodes |
@@ -29,7 +22,7 @@
 //! | `growth` | only if named, as by `make bench-growth`: how every command, controller and verb grows with ten times the input |
 //!
 //! ```text
-//! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
+//! DRYDOCK_DRAIN=drain,rest         only these scenarios
 //! DRYDOCK_DRAIN_PODS=1000          the pods of a drain or a check (the goals are for 5000)
 //! DRYDOCK_DRAIN_NODES=50           its nodes (250)
 //! DRYDOCK_DRAIN_ROADS=direct,aggregator
@@ -38,13 +31,9 @@
 //! DRYDOCK_DRAIN_FINISHED=2000      the finished requests at rest (the goals are for 150000 in all)
 //! DRYDOCK_DRAIN_LIVE=500           the waiting ones
 //! DRYDOCK_DRAIN_SECONDS=30         how long rest is measured
-//! DRYDOCK_DRAIN_WAITING=1000       the pods that wait for one budget
-//! DRYDOCK_DRAIN_PLACES=10          how many of them it lets go
-//! DRYDOCK_DRAIN_HOOKS=1000         the hooks of the larger run, from 10 to 1000; the smaller has a tenth
-//! DRYDOCK_DRAIN_HOOK_PODS=10       the pods of each hook
-//! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
-//! DRYDOCK_DRAIN_TRIGGER=0          1 gives those rollouts a trigger, a breaker and two gates
+//! DRYDOCK_DRAIN_GROUPS=24          the groups of nodes for `quorums`, at most 24; the first has three nodes
 //! DRYDOCK_DRAIN_SIZES=500,5000     the nodes of the generated clusters, from 500 to 10000
+//! DRYDOCK_DRAIN_REVIEWS=300        the reviews that the controller gets at once in those
 //! DRYDOCK_DRAIN_OLD_PLUGIN=/PATH   an older kubectl-drydock; without one, `remote` leaves the comparison on loopback out
 //! DRYDOCK_DRAIN_LOOPBACK_PODS=10000   the pods of that comparison
 //! DRYDOCK_DRAIN_NAMESPACES=100     the namespaces for `doctor`, at most 100
@@ -53,21 +42,19 @@
 //! DRYDOCK_GROWTH_PERCENT=100       scales all its sizes
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
+//!
+//! `make test-benchmarks` runs all scenarios but `growth` with small settings. Give a new setting a small value there.
 #![expect(
     clippy::cast_precision_loss,
     reason = "a benchmark measures real time and prints a report"
 )]
 
-mod balance;
 mod bridge;
 mod calls;
 mod check;
 mod doctor;
 mod drains;
 mod growth;
-mod herd;
-mod history;
-mod hooks;
 mod large;
 mod link;
 mod plugin;
@@ -78,7 +65,6 @@ mod rest;
 mod rollout;
 mod settings;
 mod small;
-mod surge;
 mod tenant;
 mod upgrade;
 mod usage;
@@ -181,17 +167,12 @@ async fn on_new_cluster(
 
 impl Bench<'_> {
     async fn run(&self, report: &mut Report) -> Result<()> {
-        if self.settings.wants("check") {
-            Box::pin(check::measure(self.settings, report)).await?;
-        }
         if self.settings.wants("large-plugin") || self.settings.wants("large-controller") {
             Box::pin(self.measure_large(report)).await?;
         }
-        if [
-            "small", "bridge", "upgrade", "drain", "surge", "hooks", "tenant", "balance", "herd", "history",
-        ]
-        .iter()
-        .any(|scenario| self.settings.wants(scenario))
+        if ["small", "bridge", "upgrade", "drain", "tenant"]
+            .iter()
+            .any(|scenario| self.settings.wants(scenario))
         {
             self.create_nodes().await?;
         }
@@ -207,32 +188,14 @@ impl Bench<'_> {
         if self.settings.wants("drain") {
             self.measure_drains(report).await?;
         }
-        if self.settings.wants("history") {
-            self.measure_history(report).await?;
-        }
-        if self.settings.wants("surge") {
-            self.measure_surge(report).await?;
-        }
-        if self.settings.wants("hooks") {
-            self.measure_hooks(report).await?;
-        }
         if self.settings.wants("tenant") {
             self.measure_tenant(report).await?;
-        }
-        if self.settings.wants("balance") {
-            self.measure_balance(report).await?;
-        }
-        if self.settings.wants("herd") {
-            self.measure_herd(report).await?;
         }
         if self.settings.wants("preemption") {
             self.measure_preemption(report).await?;
         }
         if self.settings.wants("moves") {
             self.measure_moves(report).await?;
-        }
-        if self.settings.wants("rollout") {
-            self.measure_rollouts(report).await?;
         }
         if self.settings.wants("quorums") {
             self.measure_quorums(report).await?;

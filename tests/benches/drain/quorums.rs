@@ -54,13 +54,10 @@ fn member(pool: &str, quorum: &str, node: &str) -> [(String, Value); 3] {
 
 impl Bench<'_> {
     /// Creates a pool with a namespace of its name, and returns the number of nodes when every PDB allows a disruption.
-    async fn create_quorums(&self, pool: &str, groups: &[(usize, u64, usize)]) -> Result<u64> {
+    async fn create_quorums(&self, pool: &str, groups: &[(u64, usize)]) -> Result<u64> {
         let path = format!("/apis/policy/v1/namespaces/{pool}/poddisruptionbudgets");
         let (mut nodes, mut members, mut budgets) = (0, Vec::new(), Vec::new());
-        for (size, quorums) in groups
-            .iter()
-            .flat_map(|(count, size, quorums)| vec![(*size, *quorums); *count])
-        {
+        for &(size, quorums) in groups {
             for quorum in (0..quorums).map(|number| format!("quorum-{nodes}-{number}")) {
                 members.extend((nodes..nodes + size).map(|node| member(pool, &quorum, &name_in(pool, node))));
                 let spec =
@@ -98,7 +95,7 @@ impl Bench<'_> {
     /// Runs a rollout whose action takes [`ACTION`], and returns its time.
     async fn roll_out_with_action(&self, pool: &str, slots: u64) -> Result<Duration> {
         let rollout = json!({
-            "apiVersion": GROUP_VERSION, "kind": "NodeRollout", "metadata": { "name": pool }, "spec": spec(pool, slots, false),
+            "apiVersion": GROUP_VERSION, "kind": "NodeRollout", "metadata": { "name": pool }, "spec": spec(pool, slots),
         });
         let (rollouts, started) = (format!("{ROOT}/noderollouts"), Instant::now());
         send(
@@ -134,14 +131,19 @@ impl Bench<'_> {
 
     /// The lower bound is the time of a node that waits for no other, times the turns that the slots or the largest quorum need.
     pub(crate) async fn measure_quorums(&self, report: &mut Report) -> Result<()> {
-        let few = self.create_quorums("alone", &[(1, 3, 1)]).await?;
-        let nodes = self.create_quorums("quorums", &GROUPS).await?;
+        let few = self.create_quorums("alone", &[(3, 1)]).await?;
+        let groups: Vec<_> = GROUPS
+            .into_iter()
+            .flat_map(|(count, size, quorums)| vec![(size, quorums); count])
+            .take(self.settings.groups)
+            .collect();
+        let nodes = self.create_quorums("quorums", &groups).await?;
         self.drydock.start_controller(Road::Direct).await?;
         self.controller_is_idle().await?;
         let turn = self.roll_out_with_action("alone", 1).await?.div_f64(few as f64);
-        let turns = GROUPS
+        let turns = groups
             .iter()
-            .map(|(_, size, _)| *size)
+            .map(|(size, _)| *size)
             .fold(nodes.div_ceil(SLOTS), u64::max);
         let time = self.roll_out_with_action("quorums", SLOTS).await?;
         report.row(

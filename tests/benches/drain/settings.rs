@@ -9,31 +9,22 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 21] = [
+const SCENARIOS: [&str; 14] = [
     "small",
     "bridge",
     "upgrade",
     "drain",
-    "history",
-    "surge",
-    "hooks",
     "tenant",
-    "balance",
     "preemption",
     "rest",
-    "herd",
     "moves",
-    "rollout",
     "quorums",
-    "check",
     "remote",
     "doctor",
     "large-plugin",
     "large-controller",
     "growth",
 ];
-/// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
-const ROLLOUTS: &str = "100/10,1000/100,1000/10";
 /// The roads that `DRYDOCK_DRAIN_ROADS` can select.
 const ROADS: [(&str, Road); 2] = [("direct", Road::Direct), ("aggregator", Road::Aggregator)];
 
@@ -56,20 +47,12 @@ pub(crate) struct Settings {
     pub(crate) live: u64,
     /// How long rest is measured.
     pub(crate) rest: Duration,
-    /// The pods that wait for one budget.
-    pub(crate) waiting: u64,
-    /// How many of them it lets go.
-    pub(crate) places: u64,
-    /// The hooks of the larger run.
-    pub(crate) hooks: u64,
-    /// The pods of each hook.
-    pub(crate) pods_per_hook: u64,
-    /// For each rollout, its nodes and how many go at a time.
-    pub(crate) rollouts: Vec<(u64, u64)>,
-    /// Whether those rollouts have a trigger, a breaker and two gates.
-    pub(crate) has_trigger: bool,
+    /// How many groups of nodes with quorums are rolled out.
+    pub(crate) groups: usize,
     /// The nodes of each generated cluster.
     pub(crate) sizes: Vec<u64>,
+    /// The eviction reviews that the controller gets at once in those clusters.
+    pub(crate) reviews: usize,
     /// An older plugin, whose `check` is compared with ours on loopback.
     pub(crate) old_plugin: Option<PathBuf>,
     /// The pods of that comparison.
@@ -99,13 +82,9 @@ impl Settings {
             finished: number("DRYDOCK_DRAIN_FINISHED", 2000)?,
             live: number("DRYDOCK_DRAIN_LIVE", 500)?,
             rest: Duration::from_secs(number("DRYDOCK_DRAIN_SECONDS", 30)?),
-            waiting: number("DRYDOCK_DRAIN_WAITING", 1000)?,
-            places: number("DRYDOCK_DRAIN_PLACES", 10)?,
-            hooks: number("DRYDOCK_DRAIN_HOOKS", 1000)?.clamp(10, 1000),
-            pods_per_hook: number("DRYDOCK_DRAIN_HOOK_PODS", 10)?.max(1),
-            rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
-            has_trigger: number("DRYDOCK_DRAIN_TRIGGER", 0)? > 0,
+            groups: number("DRYDOCK_DRAIN_GROUPS", 24)?.max(1),
             sizes: sizes("DRYDOCK_DRAIN_SIZES")?,
+            reviews: number("DRYDOCK_DRAIN_REVIEWS", 300)?.max(1),
             old_plugin,
             loopback_pods: number("DRYDOCK_DRAIN_LOOPBACK_PODS", 10_000)?,
             namespaces: number("DRYDOCK_DRAIN_NAMESPACES", 100)?.clamp(1, 100),
@@ -130,22 +109,10 @@ impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} pods on {} nodes; at rest {} finished requests and {} waiting ones; {} pods of one budget",
-            self.pods, self.nodes, self.finished, self.live, self.waiting
+            "{} pods on {} nodes; at rest {} finished requests and {} waiting ones",
+            self.pods, self.nodes, self.finished, self.live
         )
     }
-}
-
-/// The comma-separated pairs `NODES/LIMIT` of an environment variable.
-fn rollouts(variable: &str) -> Result<Vec<(u64, u64)>> {
-    let text = std::env::var(variable).unwrap_or_else(|_| ROLLOUTS.to_owned());
-    let positive = |number: &str| number.parse().ok().filter(|number| *number > 0);
-    let parse = |pair: &str| {
-        let numbers = pair.split_once('/');
-        let numbers = numbers.and_then(|(nodes, limit)| positive(nodes).zip(positive(limit)));
-        numbers.with_context(|| format!("{variable}: {pair:?} is not NODES/LIMIT, such as 100/10"))
-    };
-    text.split(',').map(parse).collect()
 }
 
 /// The comma-separated numbers of nodes of an environment variable.

@@ -1,6 +1,6 @@
 //! What the costliest hooks of one namespace mean for the drain of another, which has usual hooks.
 //!
-//! The tenant has as many hooks as it may. Each has the largest selectors, expressions and annotations, and searches
+//! By default, the tenant has as many hooks as it may. Each has the largest selectors, expressions and annotations, and searches
 //! its pod twice with a pattern that is just below the cost limit. Its pods are being evicted on a node of their own.
 
 use std::time::Duration;
@@ -8,20 +8,20 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Road;
-use drydock_tests::load::{Call, Report, show};
-use drydock_tests::objects::{GROUP_VERSION, merged, requests_of};
+use drydock_tests::load::{Call, Goal, Report, Unit, show};
+use drydock_tests::objects::{GROUP_VERSION, ROOT, merged, requests_of};
 use serde_json::{Value, json};
 
 use super::Bench;
 use super::calls::{PATIENCE, count, get, send, send_all};
 use super::drains::{pool_term, workload};
-use super::hooks::{NAMESPACES, hooks_of};
-use super::usage::FLAT;
 use super::workload::{POOL, name_in};
 
 /// The name of the tenant's pool, and the start of its namespace's.
 const TENANT: &str = "tenant";
-const HOOKS: u64 = 100;
+/// The most hooks that a namespace may have.
+const MAX_HOOKS: u64 = 100;
+const PODS_PER_HOOK: u64 = 10;
 const SELECTOR_ITEMS: usize = 128;
 const EXPRESSION_BYTES: usize = 16 * 1024;
 const ANNOTATION_BYTES: usize = 255 * 1024;
@@ -46,19 +46,26 @@ impl Bench<'_> {
             times.get(times.len() / 2).copied().unwrap_or_default()
         });
         report.row(
-            &format!("time of a drain, with {HOOKS} costly hooks in another namespace / without"),
-            FLAT,
+            &format!(
+                "time of a drain, with {} costly hooks in another namespace / without",
+                self.hooks()
+            ),
+            Goal::AtMost(1.25, Unit::Ratio),
             beside.as_secs_f64() / alone.as_secs_f64(),
             &[format!("{} / {}", show(beside), show(alone))],
         );
         Ok(())
     }
 
+    /// The number of hooks in each namespace.
+    fn hooks(&self) -> u64 {
+        (self.settings.pods / PODS_PER_HOOK).clamp(1, MAX_HOOKS)
+    }
+
     /// The time of the drain of a new namespace.
     async fn drain_beside(&self, namespace: &str, tenant: Option<&str>) -> Result<Duration> {
         self.drydock.start_controller(Road::Direct).await?;
-        self.create_hooks(namespace, self.settings.hooks / NAMESPACES)
-            .await?;
+        self.create_hooks(namespace).await?;
         if let Some(tenant) = tenant {
             self.create_tenant(tenant).await?;
         }
@@ -66,7 +73,7 @@ impl Bench<'_> {
         if let Some(tenant) = tenant {
             self.start_drain(tenant, &pool_term(TENANT)).await?;
             eventually("the tenant's requests", PATIENCE, async || {
-                Ok((count(&self.ours, &requests_of(tenant)).await? == HOOKS).then_some(()))
+                Ok((count(&self.ours, &requests_of(tenant)).await? == self.hooks()).then_some(()))
             })
             .await?;
         }
@@ -88,6 +95,41 @@ impl Bench<'_> {
         Ok(time)
     }
 
+    /// Creates a namespace with usual hooks and their running pods. Each hook lets one of its pods go at a time.
+    async fn create_hooks(&self, namespace: &str) -> Result<()> {
+        self.create_namespace(namespace).await?;
+        let hooks = self.hooks();
+        let pods = format!("/api/v1/namespaces/{namespace}/pods");
+        let pod = |number| {
+            let labels = json!({"metadata": {"labels": {"app": format!("app-{}", number / PODS_PER_HOOK)}}});
+            let pod = merged(workload("", 0).pod_object(number, self.settings.nodes), labels);
+            Call::post(pods.clone(), pod.to_string().into())
+        };
+        send_all(&self.host, hooks * PODS_PER_HOOK, pod, |_, _| Ok(())).await?;
+        let hook = |number| {
+            let name = format!("app-{number}");
+            let hook = json!({
+                "apiVersion": GROUP_VERSION, "kind": "EvictionHook", "metadata": {"name": name},
+                "spec": {
+                    "podSelector": {"matchLabels": {"app": name}}, "timeoutSeconds": 600, "group": {"maxUnavailable": 1},
+                    "when": "'app' in pod.metadata.labels", "wait": {"until": "pod.status.phase == 'Running'"},
+                },
+            });
+            Call::post(hooks_of(namespace), hook.to_string().into())
+        };
+        send_all(&self.ours, hooks, hook, |_, _| Ok(())).await?;
+        self.none_is_pending(namespace).await
+    }
+
+    /// Waits until no pod of the namespace is pending.
+    async fn none_is_pending(&self, namespace: &str) -> Result<()> {
+        let pending = format!("/api/v1/namespaces/{namespace}/pods?fieldSelector=status.phase%3DPending");
+        eventually("the pods to run", PATIENCE, async || {
+            Ok((count(&self.host, &pending).await? == 0).then_some(()))
+        })
+        .await
+    }
+
     async fn create_tenant(&self, namespace: &str) -> Result<()> {
         self.create_namespace(namespace).await?;
         let mut random = fastrand::Rng::with_seed(1);
@@ -103,11 +145,15 @@ impl Bench<'_> {
             let pod = merged(workload("", 0).pod_object(number, 1), own);
             Call::post(pods.clone(), pod.to_string().into())
         };
-        send_all(&self.host, HOOKS, pod, |_, _| Ok(())).await?;
+        send_all(&self.host, self.hooks(), pod, |_, _| Ok(())).await?;
         let hook = |number| Call::post(hooks_of(namespace), costly_hook(number).to_string().into());
-        send_all(&self.ours, HOOKS, hook, |_, _| Ok(())).await?;
+        send_all(&self.ours, self.hooks(), hook, |_, _| Ok(())).await?;
         self.none_is_pending(namespace).await
     }
+}
+
+fn hooks_of(namespace: &str) -> String {
+    format!("{ROOT}/namespaces/{namespace}/evictionhooks")
 }
 
 fn costly_hook(number: u64) -> Value {

@@ -12,17 +12,39 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::watcher::{self, Config, Event};
 use kube::{Api, ResourceExt as _};
+use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::Bench;
 use super::calls::{PATIENCE, count, send, send_all};
-use super::surge::deployment;
+use super::drains::workload;
 use super::workload::node_name;
 
 const NAMESPACE: &str = "upgrade";
 /// The pool of the new nodes.
 const SPARE: &str = "spare";
+
+/// A single replica that opts in to surges.
+fn deployment(number: u64) -> Value {
+    let pod = workload(NAMESPACE, 1).pod_object(number, 1);
+    let labels = json!({ "app": format!("web-{number}") });
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {
+            "name": format!("web-{number}"),
+            "annotations": { "evictionrequest.coordination.k8s.io/surge": "true" },
+        },
+        "spec": {
+            "selector": { "matchLabels": labels },
+            "template": {
+                "metadata": { "labels": labels },
+                "spec": { "containers": pod.pointer("/spec/containers"), "volumes": pod.pointer("/spec/volumes") },
+            },
+        },
+    })
+}
 
 /// The serving pods of each Deployment.
 #[derive(Default)]
@@ -79,12 +101,7 @@ impl Bench<'_> {
         let installed = ChartDefaults::install(self.drydock, &["surge.mode=all"], |_| ()).await?;
         self.create_namespace(NAMESPACE).await?;
         let deployments = format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments");
-        let create = |number| {
-            Call::post(
-                deployments.clone(),
-                deployment(NAMESPACE, number).to_string().into(),
-            )
-        };
+        let create = |number| Call::post(deployments.clone(), deployment(number).to_string().into());
         send_all(&self.host, size, create, |_, _| Ok(())).await?;
         let pods: Api<Pod> = Api::namespaced(self.drydock.control_plane().client().await?, NAMESPACE);
         let (mut events, mut census) = (

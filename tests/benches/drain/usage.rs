@@ -7,15 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Component, Part};
-use drydock_tests::load::{Call, Goal, Unit, Usage, peak_bytes};
+use drydock_tests::load::{Call, Usage, peak_bytes};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::Bench;
 use super::calls::{Endpoint, PATIENCE, send};
 
-/// Up to this ratio between two sizes, a cost per pod or node is flat.
-pub(crate) const FLAT: Goal = Goal::AtMost(1.25, Unit::Ratio);
 /// The verbs that count as writes.
 const WRITES: [&str; 6] = ["POST", "PUT", "PATCH", "APPLY", "DELETE", "DELETECOLLECTION"];
 /// How long the writes must not change for work to be over.
@@ -185,7 +183,7 @@ pub(crate) fn describe(before: &Requests, after: &Requests, pods: u64) -> String
 }
 
 /// The writes in the metrics of a server.
-pub(crate) async fn requests(server: &Endpoint, resource: &str, subresource: Option<&str>) -> Result<f64> {
+async fn requests(server: &Endpoint, resource: &str, subresource: Option<&str>) -> Result<f64> {
     let counts = served(server).await?;
     let wanted = counts.iter().filter(|((verb, of, sub), _)| {
         of == resource && subresource.is_none_or(|wanted| sub == wanted) && WRITES.contains(&verb.as_str())

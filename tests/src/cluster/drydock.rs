@@ -202,7 +202,7 @@ impl<'a> Drydock<'a> {
     ///
     /// # Errors
     /// As for [`start_part`](Self::start_part).
-    pub async fn start_command(&self, part: Part, command: Command) -> Result<()> {
+    async fn start_command(&self, part: Part, command: Command) -> Result<()> {
         let (folder, lifetime) = (
             self.control_plane().folder().path(),
             self.control_plane().options().lifetime,

@@ -18,7 +18,6 @@ use super::proxy::Proxy;
 use super::templates::App;
 use crate::calls::PATIENCE;
 
-const REVIEWS: usize = 300;
 /// One burst of plain reviews takes only a few ticks of the CPU clock.
 const BURSTS: u32 = 10;
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +29,7 @@ pub(super) async fn measure(
     flags: &[&str],
     proxy: &Proxy,
     nodes: u64,
+    reviews: usize,
     report: &mut Report,
 ) -> Result<()> {
     let mut row = |what: &str, goal, measured, beside: &[String]| {
@@ -66,9 +66,9 @@ pub(super) async fn measure(
         &[],
     );
 
-    let (plain, beside) = bursts(&client, id, proxy, App::Plain).await?;
+    let (plain, beside) = bursts(&client, id, proxy, App::Plain, reviews).await?;
     row(
-        &format!("CPU of {REVIEWS} plain reviews"),
+        &format!("CPU of {reviews} plain reviews"),
         Goal::None(Unit::Seconds),
         plain,
         &beside,
@@ -79,7 +79,7 @@ pub(super) async fn measure(
         (App::Guarded, "a preferred spread"),
         (App::Worker, "a spread over nodes"),
     ] {
-        let (cpu, beside) = bursts(&client, id, proxy, app).await?;
+        let (cpu, beside) = bursts(&client, id, proxy, app, reviews).await?;
         row(
             &format!("reviews with {rule}, to plain ones"),
             Goal::AtMost(5.0, Unit::Ratio),
@@ -118,9 +118,15 @@ async fn await_rest(process: u32) -> Result<Duration> {
 }
 
 /// The mean CPU seconds of a burst of reviews, without their TLS handshakes, and details for the report.
-async fn bursts(client: &RawClient, process: u32, proxy: &Proxy, app: App) -> Result<(f64, [String; 3])> {
+async fn bursts(
+    client: &RawClient,
+    process: u32,
+    proxy: &Proxy,
+    app: App,
+    size: usize,
+) -> Result<(f64, [String; 3])> {
     let pods = proxy.cluster.leaving.iter().filter(|(of, _)| *of == app);
-    let reviews: Vec<_> = pods.cycle().take(REVIEWS).map(|(_, pod)| review(pod)).collect();
+    let reviews: Vec<_> = pods.cycle().take(size).map(|(_, pod)| review(pod)).collect();
     let (mut total, mut most, mut in_time) = (Duration::ZERO, Duration::ZERO, Vec::new());
     for _ in 0..BURSTS {
         let mut connections = try_join_all(reviews.iter().map(|_| client.connect())).await?;

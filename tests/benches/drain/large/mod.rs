@@ -28,7 +28,8 @@ impl Bench<'_> {
             ));
             let (proxy, _serving) = Proxy::start(self.drydock.control_plane(), cluster).await?;
             if self.settings.wants("large-controller") {
-                controller::measure(self.drydock, &installed.flags(), &proxy, nodes, report).await?;
+                let reviews = self.settings.reviews;
+                controller::measure(self.drydock, &installed.flags(), &proxy, nodes, reviews, report).await?;
             }
             if self.settings.wants("large-plugin") {
                 // The plugin only reads this controller's Lease.
