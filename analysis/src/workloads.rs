@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_drain::metadata::annotation;
 use drydock_drain::pods::{self, operators, pod_fields};
 use drydock_drain::surge::{
     self, ArgoRollout, NoSurgeReason, PodChoice, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode,
@@ -274,7 +275,7 @@ impl WorkloadSummary {
             self.metadata.name.as_deref()?,
             self.metadata.namespace.as_deref()?,
         );
-        let is_offered = surge::annotation(&self.metadata, SURGE_ANNOTATION).is_none()
+        let is_offered = annotation(&self.metadata, SURGE_ANNOTATION).is_none()
             && self.why_no_surge_is_advised(true).is_none()
             && [name, namespace].into_iter().all(shell::can_print);
         let (object, namespace) = (

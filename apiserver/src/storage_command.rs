@@ -433,6 +433,7 @@ impl StderrProgressBar {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::ffi::OsString;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -512,10 +513,10 @@ mod tests {
             let refused = matches!(outcome, Err(CommandError::Store(StoreError::NotCorrupted)));
             assert_eq!(refused, !is_removed, "{name}");
         }
-        assert!(matches!(
+        assert_matches!(
             remove(folder.path(), "no key").await,
             Err(CommandError::Store(StoreError::Key(_)))
-        ));
+        );
         let (store, opened) = RocksStore::open(options()).unwrap();
         assert!(opened.corrupted.is_empty());
         assert!(store.get(&key("whole")).await.unwrap().entry.is_some());

@@ -510,6 +510,7 @@ fn decoded<T>(result: serde_json::Result<T>) -> Result<T, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::{Arc, Mutex};
 
     use drydock_client::nodemaintenance::NodeMaintenance;
@@ -684,7 +685,7 @@ mod tests {
             .all::<Node>(None)
             .await
             .unwrap_err();
-        assert!(matches!(error, Error::NoResponse(30)), "{error}");
+        assert_matches!(error, Error::NoResponse(30), "{error}");
     }
 
     #[tokio::test]

@@ -241,6 +241,8 @@ fn parse_extra(text: &str) -> Result<(String, String), &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     async fn connect(cluster: &str, user: &str) -> Result<Session, Error> {
@@ -343,7 +345,7 @@ current-context: c"
             .unwrap();
         tokio::time::pause();
         let error = session.get_path("/version").await.unwrap_err();
-        assert!(matches!(error, Error::LoginFailed(_)), "{error}");
+        assert_matches!(error, Error::LoginFailed(_), "{error}");
     }
 
     #[test]

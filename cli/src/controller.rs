@@ -91,6 +91,8 @@ impl ControllerLiveness {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{from_value, json};
 
     use super::*;
@@ -155,10 +157,10 @@ mod tests {
             "spec": {"containers": [{"name": "c", "args": ["--leader-elect=false"]}]},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},
         });
-        assert!(matches!(
+        assert_matches!(
             ControllerLiveness::of(None, &[from_value(pod).unwrap()], at(0)),
             ControllerLiveness::Running(_)
-        ));
+        );
         let unknown = ControllerLiveness::of(None, &[], at(0));
         assert!(unknown.problem(Some(at(0)), at(16)).is_some());
         assert!(unknown.problem(Some(at(0)), at(5)).is_none());

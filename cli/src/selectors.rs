@@ -1,6 +1,7 @@
 //! Converts the selectors of the command line into the form that NodeMaintenances and NodeRollouts store.
 
 use drydock_client::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
+use drydock_machinery::rollout::selector_of;
 use drydock_machinery::selector::Selector;
 use drydock_machinery::selector::label::{Operator, Requirement};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
@@ -40,16 +41,9 @@ pub(crate) fn nodes_by_labels(text: &str) -> Result<NodeSelector, Error> {
 /// [validation]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/apis/core/validation/validation.go
 pub(crate) fn nodes_by_name(mut names: Vec<&str>) -> NodeSelector {
     names.sort_unstable();
-    let term = |name: &str| NodeSelectorTerm {
-        match_expressions: Vec::new(),
-        match_fields: vec![NodeSelectorRequirement {
-            key: "metadata.name".to_owned(),
-            operator: "In".to_owned(),
-            values: vec![name.to_owned()],
-        }],
-    };
+    let terms = |name| selector_of(name).node_selector_terms;
     NodeSelector {
-        node_selector_terms: names.into_iter().map(term).collect(),
+        node_selector_terms: names.into_iter().flat_map(terms).collect(),
     }
 }
 

@@ -278,6 +278,8 @@ pub(crate) fn documents<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Erro
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn parse(bytes: impl AsRef<[u8]>) -> Result<Kubeconfig, Error> {
@@ -324,6 +326,6 @@ mod tests {
         };
         assert_eq!(with_aliases("a", 120).unwrap().clusters.len(), 121);
         let error = with_aliases(&"a".repeat(20_000), 2_000).err().unwrap();
-        assert!(matches!(error, Error::TooComplex(_)), "{error}");
+        assert_matches!(error, Error::TooComplex(_), "{error}");
     }
 }

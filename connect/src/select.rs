@@ -134,6 +134,7 @@ fn replace<T>(field: &mut Option<T>, flag: Option<T>) -> bool {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn in_pod(config: Kubeconfig, flags: Overrides) -> Result<Selection, Error> {

@@ -1,5 +1,6 @@
 //! What happens to a client over time: credentials expire, and connections end.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -396,7 +397,7 @@ async fn concurrent_calls_share_a_failed_login() {
     let call = || client.request_text(Request::new(Vec::new()));
     let results: [_; 3] = tokio::join!(call(), call(), call()).into();
     for result in results {
-        assert!(matches!(result, Err(kube::Error::Service(cause)) if cause.is::<crate::LoginFailed>()));
+        assert_matches!(result, Err(kube::Error::Service(cause)) if cause.is::<crate::LoginFailed>());
     }
     assert_eq!(scene.take("runs").unwrap().lines().count(), 2);
 }

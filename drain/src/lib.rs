@@ -38,7 +38,7 @@
 //!
 //! # Helpers
 //!
-//! - [`metadata`]: reading an annotation.
+//! - `metadata`: reading an annotation.
 //! - [`phrases`]: the words that Drydock reads back from its own messages, such as how an interceptor ended.
 //! - [`text`]: names, times, shell commands and advice in messages.
 
@@ -49,6 +49,7 @@ pub mod hooks;
 pub mod interceptors;
 pub mod leaves_last;
 pub mod maintenance;
+pub mod metadata;
 pub mod node_drain;
 pub mod nodes;
 pub mod phrases;

@@ -121,6 +121,20 @@ pub fn label_key_errors(value: &str) -> Vec<String> {
     errors
 }
 
+/// Validates the name of a list's item, which must be a label key and not yet in `seen`. Adds the name to `seen`.
+pub fn unique_key_errors<'a>(name: &'a str, seen: &mut BTreeSet<&'a str>, path: &FieldPath) -> ErrorList {
+    if name.is_empty() {
+        return FieldError::required(path, "").into();
+    }
+    if !seen.insert(name) {
+        return FieldError::duplicate(path, name).into();
+    }
+    let details = label_key_errors(name).into_iter();
+    details
+        .map(|detail| FieldError::invalid(path, name, &detail))
+        .collect()
+}
+
 /// Validates a label value: empty, or at most 63 letters, digits, `-`, `_` and `.`.
 #[must_use]
 pub fn label_value_errors(value: &str) -> Vec<String> {

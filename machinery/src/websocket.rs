@@ -187,6 +187,8 @@ pub fn fuzz_receive(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -270,7 +272,7 @@ mod tests {
             [&[0x82, 0xff][..], &u64::MAX.to_be_bytes(), &[0; 4]].concat(),
         ] {
             let mut session = Session::new();
-            assert!(matches!(session.receive(&bytes), Err(Closed::Broken(_))));
+            assert_matches!(session.receive(&bytes), Err(Closed::Broken(_)));
         }
     }
 

@@ -1,5 +1,6 @@
 //! The embedded host over an in-memory store and a manual clock.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -248,10 +249,7 @@ async fn a_namespace_is_removed_after_its_content() {
     world
         .create(Kind::PODS, "ns", json!({"metadata": {"name": "p"}, "spec": {}}))
         .await;
-    assert!(matches!(
-        world.host.namespace("ns").await,
-        Ok(Namespace::Active(_))
-    ));
+    assert_matches!(world.host.namespace("ns").await, Ok(Namespace::Active(_)));
     let namespace = world.objects.get(Kind::NAMESPACES, "", "ns").await.unwrap();
     assert_eq!(namespace["metadata"]["finalizers"], json!([CONTENT_FINALIZER]));
     world
@@ -259,10 +257,7 @@ async fn a_namespace_is_removed_after_its_content() {
         .delete(Kind::NAMESPACES, &namespace, None)
         .await
         .unwrap();
-    assert!(matches!(
-        world.host.namespace("ns").await,
-        Ok(Namespace::Terminating(_))
-    ));
+    assert_matches!(world.host.namespace("ns").await, Ok(Namespace::Terminating(_)));
     let late = world
         .objects
         .create(Kind::PODS, "ns", json!({"metadata": {"name": "q"}, "spec": {}}))

@@ -416,6 +416,8 @@ impl Events for MemoryEvents {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
 
     use super::*;
@@ -452,7 +454,7 @@ mod tests {
                 .map(drop),
         ];
         for result in refused {
-            assert!(matches!(result, Err(StoreError::Corrupt { .. })), "{result:?}");
+            assert_matches!(result, Err(StoreError::Corrupt { .. }));
         }
         let apart = Page {
             corrupted: Corrupted::SetApart,
@@ -466,7 +468,7 @@ mod tests {
 
         for other in ["two", "three"] {
             let result = store.remove_corrupted(&key(other), Removable::Corrupted).await;
-            assert!(matches!(result, Err(StoreError::NotCorrupted)), "{result:?}");
+            assert_matches!(result, Err(StoreError::NotCorrupted));
         }
         store
             .remove_corrupted(&key("one"), Removable::Corrupted)

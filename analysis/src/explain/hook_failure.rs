@@ -33,8 +33,8 @@ fn active_hook(status: &EvictionRequestStatus) -> Option<&InterceptorStatus> {
     reports.find(|one| status.active_interceptors.contains(&one.name) && hook_name(&one.name).is_some())
 }
 
-/// Since when the pod has been waiting for the cause that the condition `blocked` names. For a hook that fails or whose Job is
-/// pending, this is the hook's activation time, so that the wait covers all attempts.
+/// When the pod began to wait for the cause that the condition `blocked` names. Usually that is the condition's last transition.
+/// If a hook fails or its Job is pending, it is the hook's activation, so that a retry does not restart the wait.
 #[must_use]
 pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Timestamp {
     let is_of_attempt = matches!(

@@ -81,6 +81,8 @@ fn fail(text: &str) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use clap::CommandFactory as _;
 
     use super::*;
@@ -102,6 +104,6 @@ mod tests {
         let standalone = flags.validated().unwrap();
         assert_eq!(standalone.write_kubeconfig, Path::new("a"));
         assert_eq!(standalone.server.address.port(), 6443);
-        assert!(matches!(parse("serve"), Command::Serve(_)));
+        assert_matches!(parse("serve"), Command::Serve(_));
     }
 }

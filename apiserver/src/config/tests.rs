@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{CommandFactory as _, Subcommand};
@@ -256,14 +257,14 @@ fn flags_override_the_file_and_the_file_overrides_defaults() {
 #[test]
 fn unknown_members_of_the_file_are_rejected() {
     let error = with_file("securPort: 1\n", &[]).unwrap_err();
-    assert!(matches!(error, ConfigError::File { .. }));
+    assert_matches!(error, ConfigError::File { .. });
     assert!(error.to_string().contains("securPort"), "{error}");
-    assert!(matches!(
+    assert_matches!(
         with_file("securePort: many\n", &[]),
         Err(ConfigError::File { .. })
-    ));
+    );
     let absent = serve(&["--config=/nowhere/at/all"]).unwrap_err();
-    assert!(matches!(absent, ConfigError::Read { .. }));
+    assert_matches!(absent, ConfigError::Read { .. });
 }
 
 #[test]
@@ -363,7 +364,7 @@ fn members_are_read_as_the_type_of_their_flag() {
         "securePort: 1\nsecurePort: 2\n",
     ] {
         let error = with_file(text, &[]).unwrap_err();
-        assert!(matches!(error, ConfigError::File { .. }), "{text}: {error}");
+        assert_matches!(error, ConfigError::File { .. }, "{text}: {error}");
     }
 }
 

@@ -464,6 +464,7 @@ where
 mod tests {
     mod authorizers;
 
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
@@ -498,7 +499,7 @@ mod tests {
         let before = host.access_reviews.load(Ordering::Relaxed);
         for number in 0..count {
             let (verdict, _) = reviews.access(&patch_of(&format!("{prefix}-{number}"))).await;
-            assert!(matches!(verdict, Ok(AccessVerdict::Allowed(_))), "{verdict:?}");
+            assert_matches!(verdict, Ok(AccessVerdict::Allowed(_)));
         }
         host.access_reviews.load(Ordering::Relaxed) - before
     }
@@ -521,7 +522,7 @@ mod tests {
             let before = host.access_reviews.load(Ordering::Relaxed);
             for number in 0..100 {
                 let (verdict, _) = reviews.access(&right_to(verb, &number.to_string())).await;
-                assert!(matches!(verdict, Ok(AccessVerdict::Allowed(_))), "{verdict:?}");
+                assert_matches!(verdict, Ok(AccessVerdict::Allowed(_)));
             }
             let calls = host.access_reviews.load(Ordering::Relaxed) - before;
             assert_eq!(calls, expected, "{verb}");
@@ -540,7 +541,7 @@ mod tests {
         let reviews = with_bulk_user(&host, "controller");
         assert_eq!(calls_for(&reviews, &host, "mine", 100).await, 101);
         let (verdict, _) = reviews.access(&patch_of("theirs")).await;
-        assert!(matches!(verdict, Ok(AccessVerdict::NoOpinion(_))));
+        assert_matches!(verdict, Ok(AccessVerdict::NoOpinion(_)));
     }
 
     fn with_bulk_user(host: &Arc<FakeHost>, user: &str) -> Reviews {
@@ -560,7 +561,7 @@ mod tests {
         let reviews = with_bulk_user(&host, "another");
         assert_eq!(calls_for(&reviews, &host, "a", 100).await, 100);
         let (verdict, _) = reviews.access(&patch_of("protected")).await;
-        assert!(matches!(verdict, Ok(AccessVerdict::Denied(_))));
+        assert_matches!(verdict, Ok(AccessVerdict::Denied(_)));
     }
 
     #[tokio::test(start_paused = true)]

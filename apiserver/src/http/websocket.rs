@@ -290,6 +290,7 @@ async fn send<S: AsyncWrite + Unpin>(stream: &mut S, session: &mut Session) -> R
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use futures_util::{StreamExt as _, stream};
@@ -345,7 +346,7 @@ mod tests {
             vec![UPGRADE, KEY, V13],
             vec![("upgrade", "h2c"), CONNECTION],
         ] {
-            assert!(matches!(code(&lines), Ok(None)), "{lines:?}");
+            assert_matches!(code(&lines), Ok(None), "{lines:?}");
         }
         for (lines, expected) in [
             (vec![UPGRADE, CONNECTION, V13, ORIGIN], 400),

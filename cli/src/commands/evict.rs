@@ -222,6 +222,8 @@ async fn explain_all(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -255,10 +257,7 @@ mod tests {
                 let error = Box::pin(change_request(&session, &pod, withdraws))
                     .await
                     .unwrap_err();
-                assert!(
-                    matches!(&error, Error::Refused(text) if text.contains(words)),
-                    "{error}"
-                );
+                assert_matches!(&error, Error::Refused(text) if text.contains(words), "{error}");
             }
         }
     }

@@ -187,6 +187,8 @@ pub(crate) fn what_continues(program: &ParsedArgs) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use clap::Parser as _;
 
     use super::*;
@@ -264,10 +266,7 @@ mod tests {
             });
             let began = tokio::time::Instant::now();
             let result = Box::pin(dispatch(&session, &ParsedArgs::parse_from(line.split(' ')))).await;
-            assert!(
-                matches!(result, Ok(()) | Err(Error::Blocked)),
-                "{line}: {result:?}"
-            );
+            assert_matches!(result, Ok(()) | Err(Error::Blocked), "{line}: {result:?}");
             assert!(began.elapsed().as_secs() <= most, "{line}: {:?}", began.elapsed());
         }
     }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use serde_json::json;
 
@@ -164,7 +166,7 @@ fn pace_is_measured_over_the_last_minutes() {
     assert_eq!(history.pace(at(80)), Pace::Stalled(60));
     history.add(&snapshot(&[89]), at(1000));
     history.add(&snapshot(&[88]), at(1010));
-    assert!(matches!(history.pace(at(1010)), Pace::SecondsLeft(_)));
+    assert_matches!(history.pace(at(1010)), Pace::SecondsLeft(_));
     history.add(&snapshot(&[0]), at(1100));
     assert_eq!(history.pace(at(5000)), Pace::SecondsLeft(0));
 }

@@ -1,5 +1,6 @@
 //! Tests of how waiting commands handle failed polls. Times are measured on tokio's paused clock.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use clap::Parser as _;
@@ -77,7 +78,7 @@ async fn every_wait_tolerates_rejections_for_five_minutes_after_its_first_read()
             let (_, seconds) = run(line, 0..1000, with(code)).await.unwrap();
             assert_eq!(seconds, 0, "{line} {code}");
             let (error, seconds) = run(line, 2..1000, with(code)).await.unwrap();
-            assert!(matches!(error, Error::WaitEnded { .. }), "{line} {code}: {error}");
+            assert_matches!(error, Error::WaitEnded { .. }, "{line} {code}: {error}");
             assert_eq!(seconds, 302, "{line} {code}");
         }
     }

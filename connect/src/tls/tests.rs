@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use rcgen::{
@@ -90,8 +91,8 @@ fn unusual_leaves_are_checked_like_ordinary_ones() {
         assert_rejected(&ca, leaf(&ca, fault).der(), fix);
     }
     let serving = leaf(&ca, |params| params.extended_key_usages = vec![Usage::ServerAuth]);
-    assert!(matches!(errors(&ca, serving.der()), [Some(_), None]));
-    assert!(matches!(errors(&ca, ca.der()), [None, Some(error)] if error.contains("tls-server-name")));
+    assert_matches!(errors(&ca, serving.der()), [Some(_), None]);
+    assert_matches!(errors(&ca, ca.der()), [None, Some(error)] if error.contains("tls-server-name"));
 }
 
 #[test]
@@ -175,7 +176,7 @@ fn the_bytes_of_a_key_decide_its_format() {
         load(label, pkcs8).unwrap();
         load(label, pkcs1).unwrap();
         let error = load(label, &pkcs1[..100]).unwrap_err();
-        assert!(matches!(error, Error::Invalid("the client key", _)), "{error}");
+        assert_matches!(error, Error::Invalid("the client key", _), "{error}");
     }
 }
 

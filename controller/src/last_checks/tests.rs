@@ -1,6 +1,7 @@
 //! Tests that the last checks before an eviction block it when they must, as when the pod is busy or its PDB cannot spare it.
 //! Each case starts from cached API objects, not from a prepared `LastCheckFacts`.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER};
@@ -97,10 +98,10 @@ async fn a_pod_that_cannot_be_read_does_not_count_as_idle() {
     assert_eq!(Scene::after_wait("true").cause(&json!({})).await, None);
     let mut scene = Scene::after_wait("true");
     scene.read = failure(500, "InternalError", "down", json!({}));
-    assert!(matches!(
+    assert_matches!(
         scene.cause(&json!({})).await,
         Some(EvictionBlocker::ResumedWait(_))
-    ));
+    );
 }
 
 #[tokio::test]

@@ -13,6 +13,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::metadata::annotation;
+
 /// Karpenter's annotation: `true`, or a duration from the start of the pod.
 pub const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";
 /// The annotation that records which value Drydock has given [`DO_NOT_DISRUPT`], and what it was before.
@@ -38,10 +40,6 @@ impl DoNotDisruptRecord {
     fn in_effect(pod: &ObjectMeta) -> Option<Self> {
         Self::of(pod).filter(|record| annotation(pod, DO_NOT_DISRUPT) == Some(record.value.as_str()))
     }
-}
-
-fn annotation<'a>(pod: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    pod.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// The `NodePool` of a node that Karpenter has added. Karpenter can grow such a pool for a pod that fits nowhere. No comparable

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Map, Value, json};
 
+use crate::metadata::annotation;
+
 /// With the value `true`, these annotations keep Cluster Autoscaler and Karpenter from removing the node.
 const ANNOTATIONS: [&str; 2] = [
     "cluster-autoscaler.kubernetes.io/scale-down-disabled",
@@ -44,15 +46,17 @@ impl ScaleDownProtector {
     /// Whether this protector currently protects the node.
     #[must_use]
     pub fn protects(self, node: &Node) -> bool {
-        annotation(node, self.record_key()).is_some()
+        annotation(&node.metadata, self.record_key()).is_some()
     }
 
     /// The annotations for a merge patch that begins or ends this protector's protection; empty if nothing has to change.
     #[must_use]
     pub fn changes(self, node: &Node, is_wanted: bool) -> Map<String, Value> {
         let key = self.record_key();
-        let (mut changes, record) = match (annotation(node, key), annotation(node, self.other().record_key()))
-        {
+        let (mut changes, record) = match (
+            annotation(&node.metadata, key),
+            annotation(&node.metadata, self.other().record_key()),
+        ) {
             (own, _) if own.is_some() == is_wanted => return Map::new(),
             (None, None) => protect(node),
             (None, Some(shared)) => (Map::new(), json!(shared)),
@@ -90,7 +94,7 @@ pub fn removal(node: &Node) -> Option<Value> {
 fn protect(node: &Node) -> (Map<String, Value>, Value) {
     let (mut changes, mut record) = (Map::new(), Map::new());
     for key in ANNOTATIONS {
-        let former = annotation(node, key);
+        let former = annotation(&node.metadata, key);
         if former != Some("true") {
             changes.insert(key.to_owned(), json!("true"));
             record.insert(key.to_owned(), json!(former));
@@ -105,13 +109,11 @@ fn restore(node: &Node, record: &str) -> Map<String, Value> {
     let record: BTreeMap<String, Option<String>> = serde_json::from_str(record).unwrap_or_default();
     record
         .into_iter()
-        .filter(|(key, _)| ANNOTATIONS.contains(&key.as_str()) && annotation(node, key) == Some("true"))
+        .filter(|(key, _)| {
+            ANNOTATIONS.contains(&key.as_str()) && annotation(&node.metadata, key) == Some("true")
+        })
         .map(|(key, former)| (key, json!(former)))
         .collect()
-}
-
-fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 #[cfg(test)]
@@ -141,7 +143,10 @@ mod tests {
                     let mut node = before.clone();
                     for (protector, is_wanted) in [(begins[0], true), (begins[1], true), (first, false)] {
                         apply(&mut node, protector, is_wanted);
-                        assert_eq!(ANNOTATIONS.map(|key| annotation(&node, key)), [Some("true"); 2]);
+                        assert_eq!(
+                            ANNOTATIONS.map(|key| annotation(&node.metadata, key)),
+                            [Some("true"); 2]
+                        );
                     }
                     apply(&mut node, last, false);
                     assert_eq!(node, before);

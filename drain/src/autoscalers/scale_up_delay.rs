@@ -7,6 +7,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
+use crate::metadata::annotation;
+
 /// Cluster Autoscaler's pod annotation that says how old a pod must be before a node is added for it.
 pub const DELAY: &str = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay";
 /// The annotation that saves the delay from before Drydock raised it; empty if the pod had none.
@@ -40,10 +42,6 @@ pub fn restore(pod: &ObjectMeta) -> Value {
         changed => changed,
     };
     patch(pod, delay, None)
-}
-
-fn annotation<'a>(pod: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    pod.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 fn patch(pod: &ObjectMeta, delay: Option<&str>, former: Option<&str>) -> Value {

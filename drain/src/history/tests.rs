@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::evictionrequest::{
@@ -822,10 +823,7 @@ fn only_this_format_is_read() {
         json!({"history.json": "{}"}),
         json!({"version": "1", "history.json": "{\"since\": \"\u{1b}[2J"}),
     ] {
-        assert!(
-            matches!(read(data.clone()), Err(UnreadableHistory::Corrupted(why)) if !why.contains('\u{1b}')),
-            "{data}"
-        );
+        assert_matches!(read(data.clone()), Err(UnreadableHistory::Corrupted(why)) if !why.contains('\u{1b}'), "{data}");
     }
     // A later release may add fields and outcomes. A workload's ID must be the same in every release.
     let harm = json!({"namespace": "shop", "kind": "Deployment", "name": "web", "pod": "web-1", "effect": "down", "since": at(1), "outcome": "New", "new": 1});

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Map, Value, json};
 
 use crate::maintenance::node_record::{cordon, is_under_maintenance};
+use crate::metadata::annotation;
 use crate::nodes::is_cordoned;
 use crate::nodes::load_balancers::exclusion_changes;
 
@@ -32,13 +33,9 @@ pub struct Release {
     pub uncordons: bool,
 }
 
-fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
-}
-
 /// The maintenances that the node was released from by force: UIDs, or names where the record had no UID.
 pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
-    let mark = annotation(node, RELEASED_ANNOTATION).unwrap_or_default();
+    let mark = annotation(&node.metadata, RELEASED_ANNOTATION).unwrap_or_default();
     mark.split(',').filter(|one| !one.is_empty())
 }
 
@@ -54,7 +51,7 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
         .iter()
         .any(|all| all.contains_key(HELD_LABEL))
         || !labels.is_empty();
-    let unmarks = mark == Mark::Remove && annotation(node, RELEASED_ANNOTATION).is_some();
+    let unmarks = mark == Mark::Remove && annotation(&node.metadata, RELEASED_ANNOTATION).is_some();
     if !is_under_maintenance(node) && ours.is_empty() && !is_labeled && !unmarks {
         return None;
     }

@@ -15,6 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::drainers::KARPENTER;
+use crate::metadata::annotation;
 
 /// The timeout that many drainers have for a node. A drainer that is known to wait longer is not expected to time out during a
 /// surge.
@@ -76,7 +77,7 @@ impl DrainDeadlines {
     /// Parses the bridge's annotation, if the bridge is among the request's requesters.
     #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
-        let text = annotation(request, EVICTION_BRIDGE_ANNOTATION)?;
+        let text = annotation(&request.metadata, EVICTION_BRIDGE_ANNOTATION)?;
         has_requester(request, EVICTION_BRIDGE_REQUESTER).then(|| serde_json::from_str(text).ok())?
     }
 
@@ -94,10 +95,6 @@ impl DrainDeadlines {
 fn has_requester(request: &EvictionRequest, name: &str) -> bool {
     let mut requesters = request.spec.requesters.iter();
     requesters.any(|requester| requester.name == name)
-}
-
-fn annotation<'a>(request: &'a EvictionRequest, key: &str) -> Option<&'a str> {
-    Some(request.metadata.annotations.as_ref()?.get(key)?)
 }
 
 fn earliest(times: [Option<Timestamp>; 2]) -> Option<Timestamp> {
@@ -205,7 +202,7 @@ pub fn delays_eviction(name: &str) -> bool {
 /// The value of [`GAVE_UP_ANNOTATION`].
 #[must_use]
 pub fn gave_up(request: &EvictionRequest) -> Option<&str> {
-    annotation(request, GAVE_UP_ANNOTATION)
+    annotation(&request.metadata, GAVE_UP_ANNOTATION)
 }
 
 /// Whether the request's `GAVE_UP_ANNOTATION` lists this interceptor as having ended without success.

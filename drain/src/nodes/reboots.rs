@@ -5,6 +5,8 @@
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
+use crate::metadata::annotation;
+
 /// The annotation of a Node that says what keeps its agent from rebooting it now. Read it with [`blocker`].
 pub const BLOCKED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-reboot-blocked";
 /// The annotation of a Node with its [`Boot`] as JSON. An agent that stops leaves the annotation in place, so that the next agent
@@ -17,7 +19,7 @@ pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boo
 /// The agent's annotations remain if the agent crashes, so the result can be stale.
 #[must_use]
 pub fn blocker(node: &Node) -> Option<&str> {
-    annotation(node, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())
+    annotation(&node.metadata, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())
 }
 
 /// The kernel's boot ID, with `+N` appended after N soft reboots that an agent has seen. Empty if the kubelet reports none.
@@ -62,12 +64,8 @@ impl Boot {
     }
 
     fn of(node: &Node) -> Option<Self> {
-        serde_json::from_str(annotation(node, BOOT_ANNOTATION)?).ok()
+        serde_json::from_str(annotation(&node.metadata, BOOT_ANNOTATION)?).ok()
     }
-}
-
-fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 #[cfg(test)]

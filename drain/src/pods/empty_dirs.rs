@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, HashSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::metadata::annotation;
 use crate::pods::busy::SAFE_TO_EVICT;
 use crate::pods::local_data::{VolumeContent, content, writable_mounts};
 
@@ -107,10 +108,6 @@ pub fn names(pod: &Pod) -> impl Iterator<Item = &str> {
 fn listed(pod: &Pod) -> impl Iterator<Item = &str> {
     let list = annotation(&pod.metadata, DISPOSABLE_VOLUMES);
     list.into_iter().flat_map(|list| list.split(','))
-}
-
-fn annotation<'a>(pod: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    pod.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
+use crate::metadata::annotation;
 use crate::surge::deletion_cost::{self, COST, FORMER_COST};
-use crate::surge::{InvalidAnnotation, annotation, boolean_annotation};
+use crate::surge::{InvalidAnnotation, boolean_annotation};
 
 /// The annotation that opts a workload in: `"true"` or `"false"`, on a Deployment, or on a ReplicaSet that has no Deployment.
 pub const BALANCE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/balance";

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::annotation;
+use crate::metadata::annotation;
 
 /// The annotation from which the ReplicaSet controller reads a pod's deletion cost.
 ///

@@ -15,8 +15,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::annotation;
 use crate::autoscalers::karpenter;
+use crate::metadata::annotation;
 pub use crate::pods::DETACHED_KEY;
 use crate::pods::controller;
 use crate::pods::owner::ReplicaSetOwner;

@@ -29,7 +29,6 @@ mod workload_list;
 pub use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
 pub use self::blocking_pdb::{BlockingPdb, Peers};
@@ -62,7 +61,3 @@ pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, is_start_failure};
 pub use self::workload_list::{InvalidWorkloadList, WORKLOADS_ANNOTATION, WorkloadList};
 pub use crate::pods::owner::ReplicaSetOwner;
-
-pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    object.annotations.as_ref()?.get(key).map(String::as_str)
-}

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::second_writer::is_of_keda;
-use super::{NoSurgeReason, TemplateFacts, annotation};
+use super::{NoSurgeReason, TemplateFacts};
+use crate::metadata::annotation;
 
 /// The annotation with an autoscaler's [`MinReplicasRaise`].
 pub const RAISE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/raised";

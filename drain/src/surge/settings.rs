@@ -9,7 +9,8 @@ use drydock_machinery::interceptors::Declarations;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
-use super::{DEPLOYMENT_INTERCEPTOR, annotation};
+use super::DEPLOYMENT_INTERCEPTOR;
+use crate::metadata::annotation;
 
 /// Opts in to surges with `"true"`, or out with `"false"`. Set on a pod, a workload, an HPA or a Namespace. On a Deployment or an
 /// Argo Rollout, [`ALWAYS`] also lifts the guards; elsewhere that value means `"true"`.

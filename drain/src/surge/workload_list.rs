@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::annotation;
+use crate::metadata::annotation;
 use crate::text::names::truncated;
 
 /// The annotation in which the leading controller publishes its [`WorkloadList`] on its Lease. An empty list has none.

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -175,10 +177,7 @@ fn syntax_errors_show_the_source_as_written() {
         Some("namespace namespace")
     );
     for source in ["", "pod.", "pod ==", "pod &&& pod", "'open", "\u{0}"] {
-        assert!(
-            matches!(compile(source), Err(CompileError::Syntax(_))),
-            "{source:?}"
-        );
+        assert_matches!(compile(source), Err(CompileError::Syntax(_)), "{source:?}");
     }
 }
 

@@ -212,6 +212,8 @@ impl Conditions {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{from_value, json};
 
     use super::super::{Declarations, LIST_ANNOTATION, resolve};
@@ -422,10 +424,7 @@ mod tests {
         ] {
             let found = warnings(source);
             let is_named = |one: &String| one.starts_with("spec.wait.until: ") && one.contains(words);
-            assert!(
-                matches!(found.as_slice(), [one] if is_named(one)),
-                "{source}: {found:?}"
-            );
+            assert_matches!(found.as_slice(), [one] if is_named(one), "{source}: {found:?}");
         }
         for source in [
             "pod.metadata.labels.?role.orValue('') in ['primary', 'master'] && pod.kind == 'Pod'",

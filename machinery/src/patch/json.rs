@@ -368,6 +368,8 @@ pub fn fuzz_apply(patch: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use serde_json::json;
 
@@ -517,8 +519,9 @@ mod tests {
             Value::Null,
         ] {
             let error = patched(&document, &json!([operation])).expect_err(&operation.to_string());
-            assert!(
-                matches!(error, PatchError::Operation { index: 0, .. }),
+            assert_matches!(
+                error,
+                PatchError::Operation { index: 0, .. },
                 "{operation}: {error:?}"
             );
             assert_eq!(
@@ -559,7 +562,7 @@ mod tests {
             &json!({}),
             &json!([{"op": "add", "path": "/a", "value": 1}, {"op": "remove", "path": "/b"}]),
         );
-        assert!(matches!(error, Err(PatchError::Operation { index: 1, .. })));
+        assert_matches!(error, Err(PatchError::Operation { index: 1, .. }));
     }
 
     #[test]
@@ -579,10 +582,7 @@ mod tests {
             let PatchError::Operation { source, .. } = error else {
                 panic!("{error}")
             };
-            assert!(
-                matches!(source, OperationError::CopyTooLarge(3_145_729..)),
-                "{source}"
-            );
+            assert_matches!(source, OperationError::CopyTooLarge(3_145_729..), "{source}");
         }
     }
 
@@ -616,15 +616,12 @@ mod tests {
         assert!(patched(&few, &Value::Array(operations.clone())).is_ok());
         let many = json!({"a": vec![0; 10_000]});
         let error = patched(&many, &Value::Array(operations)).unwrap_err();
-        assert!(
-            matches!(
-                error,
-                PatchError::Operation {
-                    source: OperationError::TooMuchWork,
-                    ..
-                }
-            ),
-            "{error:?}"
+        assert_matches!(
+            error,
+            PatchError::Operation {
+                source: OperationError::TooMuchWork,
+                ..
+            }
         );
     }
 

@@ -1,8 +1,8 @@
 //! CEL as Kubernetes evaluates it in admission policies; interceptor rules use it too. Start at [`Program::compile`] and [`Scope`].
 //!
-//! The CEL library parses expressions and expands their macros. It evaluates without a budget, with errors in other words and
-//! without the types that policies construct, so expressions are evaluated here: with the costs and limits of Kubernetes
-//! (1,000,000 units for an expression, a budget for all expressions of a policy), its functions and its messages.
+//! The CEL library parses expressions and expands their macros. Its evaluator can limit iterations but not cost, words its errors
+//! differently, and lacks the types that policies construct. So expressions are evaluated here, with Kubernetes' functions,
+//! messages, costs and limits: 1,000,000 units for an expression, and a budget for all expressions of a policy.
 //!
 //! Types are those of values: an expression is not type-checked before it is evaluated, since kube-apiserver has checked it
 //! when the policy was created. Names and functions are checked: what is unknown here cannot be compiled.

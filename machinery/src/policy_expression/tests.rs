@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -490,10 +492,8 @@ fn authorization_checks_are_asked_for_one_by_one() {
         .iter()
         .map(|check| (check.verb.as_str(), &check.subject))
         .collect();
-    assert!(
-        matches!(resources[0], ("get", Subject::Resource(subject)) if subject.resource == "deployments" && subject.namespace == "a")
-    );
-    assert!(matches!(resources[1], ("x", Subject::Resource(subject)) if subject.group == "g"));
+    assert_matches!(resources[0], ("get", Subject::Resource(subject)) if subject.resource == "deployments" && subject.namespace == "a");
+    assert_matches!(resources[1], ("x", Subject::Resource(subject)) if subject.group == "g");
     assert_eq!(asked[2].service_account, Some(("a".to_owned(), "b".to_owned())));
     assert_eq!(asked[2].subject, Subject::Path("/healthz".to_owned()));
 }
@@ -529,10 +529,7 @@ fn what_is_unknown_cannot_be_compiled() {
     ] {
         assert!(Program::compile(source, &plain).is_err(), "{source}");
     }
-    assert!(matches!(
-        Program::compile("object.", &plain),
-        Err(CompileError::Syntax(_))
-    ));
+    assert_matches!(Program::compile("object.", &plain), Err(CompileError::Syntax(_)));
 }
 
 #[test]

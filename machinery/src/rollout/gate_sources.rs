@@ -20,7 +20,7 @@ pub(super) fn compile(gate: &Gate, path: &FieldPath, errors: &mut ErrorList) -> 
         (Some(objects), None) => {
             errors.extend(object_errors(objects, &path.child("objects")));
             match condition::compile(OBJECT, source, &at_expression) {
-                // Release 0.1 would take it for a gate on the node, and might pass it.
+                // An expression that also compiles without `object` does not read it, so no object could change its result.
                 Ok(_) if Expression::compile_over(&[NODE], source).is_ok() => {
                     errors.push(FieldError::invalid(
                         &at_expression,

@@ -10,7 +10,7 @@ use super::condition::{self, NODE};
 use super::gate_sources;
 use crate::expression::{EvaluateError, Expression};
 use crate::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use crate::names::label_key_errors;
+use crate::names::unique_key_errors;
 
 /// The compiled gates of a rollout.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl Gates {
         let (mut compiled, mut errors, mut names) = (Self::default(), ErrorList::new(), BTreeSet::new());
         for (index, gate) in gates.iter().enumerate() {
             let path = path.index(index);
-            errors.extend(name_errors(&gate.name, &mut names, &path.child("name")));
+            errors.extend(unique_key_errors(&gate.name, &mut names, &path.child("name")));
             if let GateTime::Other(other) = &gate.when {
                 let path = path.child("when");
                 errors.push(FieldError::not_supported(&path, other.as_str(), GateTime::KNOWN));
@@ -135,19 +135,6 @@ fn verdict(gate: &str, result: Result<bool, EvaluateError>) -> Result<(), Closed
         name: gate.to_owned(),
         error: result.err(),
     })
-}
-
-fn name_errors<'a>(name: &'a str, seen: &mut BTreeSet<&'a str>, path: &FieldPath) -> ErrorList {
-    if name.is_empty() {
-        return FieldError::required(path, "").into();
-    }
-    if !seen.insert(name) {
-        return FieldError::duplicate(path, name).into();
-    }
-    let details = label_key_errors(name).into_iter();
-    details
-        .map(|detail| FieldError::invalid(path, name, &detail))
-        .collect()
 }
 
 #[cfg(test)]

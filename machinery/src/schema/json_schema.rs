@@ -499,6 +499,8 @@ fn one_shape(mut branches: Vec<Map<String, Value>>) -> Option<Map<String, Value>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -675,7 +677,7 @@ mod tests {
             };
             assert_eq!(found.kind, ListKind::Map(vec!["name".to_owned()]));
             let is_atomic = list == "requesters";
-            assert!(matches!(&found.items.shape, Shape::Object(item) if item.is_atomic == is_atomic));
+            assert_matches!(&found.items.shape, Shape::Object(item) if item.is_atomic == is_atomic);
         }
     }
 }

@@ -161,6 +161,8 @@ fn owner_references() -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::schema::ListKind;
 
@@ -181,6 +183,6 @@ mod tests {
         let Some(Shape::List(owners)) = meta.at(&["ownerReferences"]).map(|schema| &schema.shape) else {
             panic!("no list")
         };
-        assert!(matches!(&owners.items.shape, Shape::Object(owner) if owner.is_atomic));
+        assert_matches!(&owners.items.shape, Shape::Object(owner) if owner.is_atomic);
     }
 }

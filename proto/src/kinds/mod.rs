@@ -225,6 +225,8 @@ for_each_served_kind!(kinds);
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -232,7 +234,7 @@ mod tests {
         let mut names = std::collections::BTreeSet::new();
         for kind in KINDS {
             let first = kind.versions.first().map(|version| version.conversion);
-            assert!(matches!(first, Some(Conversion::Identity)), "{}", kind.kind);
+            assert_matches!(first, Some(Conversion::Identity), "{}", kind.kind);
             assert_eq!(kind.singular, kind.kind.to_lowercase());
             let aliases = kind.versions.iter().filter_map(|version| version.alias);
             for own in aliases.map(|alias| alias.names).chain([kind.names()]) {

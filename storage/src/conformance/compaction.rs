@@ -1,5 +1,7 @@
 //! Compaction of history.
 
+use std::assert_matches;
+
 use super::{Backend, change_summary, create, delete, entry, key, next, scan_all, things, update};
 use crate::{At, EventKind, Page, Revision, Signal, Store, StoreError};
 
@@ -142,7 +144,7 @@ pub async fn compaction_of_the_future_is_refused<B: Backend>(backend: &B) {
     let store = backend.open().await;
     let current = create(&store, &key("a", "one"), "1").await;
     let refused = store.compact(current.next()).await;
-    assert!(matches!(refused, Err(StoreError::Future { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Future { .. }));
 }
 
 /// With the compaction revision as its last signal, and without a gap.

@@ -1,5 +1,6 @@
 //! Transactions: conditions, outcomes and the revisions they take.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,7 +67,7 @@ pub async fn delete_needs_the_newest_revision<B: Backend>(backend: &B) {
         .transact(Transaction::delete(key.clone(), first))
         .await
         .unwrap();
-    assert!(matches!(late, Outcome::Conflict { .. }), "{late:?}");
+    assert_matches!(late, Outcome::Conflict { .. });
     let third = delete(&store, &key, second).await;
     let expected = Found {
         revision: third,
@@ -97,7 +98,7 @@ pub async fn recreation_starts_anew<B: Backend>(backend: &B) {
     );
     let late = Transaction::update(key, first, value("late"));
     let late = store.transact(late).await.unwrap();
-    assert!(matches!(late, Outcome::Conflict { .. }), "{late:?}");
+    assert_matches!(late, Outcome::Conflict { .. });
 }
 
 /// An update and a delete of an absent key are conflicts that change nothing.
@@ -125,7 +126,7 @@ pub async fn a_readable_value_is_not_removed_as_corrupted<B: Backend>(backend: &
     for key in [one.clone(), key("a", "none")] {
         for which in [Removable::Corrupted, Removable::CorruptedOrSealed] {
             let refused = store.remove_corrupted(&key, which).await;
-            assert!(matches!(refused, Err(StoreError::NotCorrupted)), "{refused:?}");
+            assert_matches!(refused, Err(StoreError::NotCorrupted));
         }
     }
     assert_eq!(
@@ -145,7 +146,7 @@ pub async fn too_large_values_are_refused<B: Backend>(backend: &B) {
     let refused = store
         .transact(Transaction::create(key.clone(), large(Value::MAX_BYTES + 1)))
         .await;
-    assert!(matches!(refused, Err(StoreError::TooLarge { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::TooLarge { .. }));
     commit(&store, Transaction::create(key.clone(), large(Value::MAX_BYTES))).await;
     let found = store.get(&key).await.unwrap().entry.unwrap();
     assert_eq!(found.value, large(Value::MAX_BYTES));
@@ -247,7 +248,7 @@ pub async fn one_refusal_among_many_stops_no_other<B: Backend>(backend: &B) {
         panic!("{second:?}");
     };
     assert_eq!(*current, Some(entry("first", Revision(2), Revision(2))));
-    assert!(matches!(third, StoreError::TooLarge { .. }), "{third:?}");
+    assert_matches!(third, StoreError::TooLarge { .. });
     assert_eq!(
         *fourth,
         Outcome::Committed {
@@ -264,12 +265,12 @@ pub async fn a_closed_store_refuses_everything<B: Backend>(backend: &B) {
     store.close(Duration::from_secs(5)).await.unwrap();
     store.close(Duration::from_secs(5)).await.unwrap();
     let refused = store.transact(Transaction::delete(key.clone(), first)).await;
-    assert!(matches!(refused, Err(StoreError::Closed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Closed { .. }));
     let refused = store.get(&key).await;
-    assert!(matches!(refused, Err(StoreError::Closed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Closed { .. }));
     let refused = store.scan(&things(), At::Latest, Page::default()).await;
-    assert!(matches!(refused, Err(StoreError::Closed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Closed { .. }));
     let refused = store.watch(&things(), first).await.map(|_| ());
-    assert!(matches!(refused, Err(StoreError::Closed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Closed { .. }));
     assert_ne!(store.health(), Health::Ready);
 }

@@ -186,6 +186,8 @@ impl Marker {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -205,30 +207,21 @@ mod tests {
             r#"{"product":"other","format":1,"store":"00000000-0000-0000-0000-000000000000"}"#,
         ] {
             let found = marker.learn(&keys, bytes.as_bytes(), Revision(8));
-            assert!(
-                matches!(found, Err(EtcdOpenError::OtherProduct { .. })),
-                "{found:?}"
-            );
+            assert_matches!(found, Err(EtcdOpenError::OtherProduct { .. }));
         }
         let newer =
             r#"{"product":"drydock","format":3,"store":"00000000-0000-0000-0000-000000000000","more":1}"#;
         let found = marker.learn(&keys, newer.as_bytes(), Revision(8));
-        assert!(
-            matches!(
-                found,
-                Err(EtcdOpenError::NewerFormat {
-                    found: 3,
-                    supported: 2,
-                    ..
-                })
-            ),
-            "{found:?}"
+        assert_matches!(
+            found,
+            Err(EtcdOpenError::NewerFormat {
+                found: 3,
+                supported: 2,
+                ..
+            })
         );
         let found = marker.learn(&keys, &other.unfinished_bytes(), Revision(8));
-        assert!(
-            matches!(found, Err(EtcdOpenError::ImportUnfinished { .. })),
-            "{found:?}"
-        );
+        assert_matches!(found, Err(EtcdOpenError::ImportUnfinished { .. }));
         assert_eq!(marker.written(), Some(Revision(7)));
     }
 
@@ -250,7 +243,7 @@ mod tests {
         let keys = Keyspace::new("/p").unwrap();
         let marker = Marker::of_import();
         let found = marker.learn(&keys, &Marker::absent().bytes(), Revision(7));
-        assert!(matches!(found, Err(EtcdOpenError::NotEmpty { .. })), "{found:?}");
+        assert_matches!(found, Err(EtcdOpenError::NotEmpty { .. }));
         assert_eq!(marker.written(), None);
     }
 }

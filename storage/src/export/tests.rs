@@ -1,5 +1,6 @@
 //! What a writer keeps.
 
+use std::assert_matches;
 use std::sync::Weak;
 
 use tempfile::TempDir;
@@ -74,16 +75,13 @@ fn an_export_with_another_number_of_objects_is_not_finished() {
     let (key, entry, _) = object(0);
     writer.put(&key, &entry).unwrap();
     let refused = writer.finish();
-    assert!(
-        matches!(
-            refused,
-            Err(ExportError::Miscounted {
-                expected: 2,
-                found: 1,
-                ..
-            })
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        Err(ExportError::Miscounted {
+            expected: 2,
+            found: 1,
+            ..
+        })
     );
     assert!(!path.exists());
 }

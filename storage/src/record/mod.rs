@@ -603,6 +603,8 @@ fn of_opened<T>(is_sealed: bool, read: Result<T, RecordError>) -> Result<T, Reco
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -725,12 +727,9 @@ mod tests {
         let records = Records::new(Arc::new(Unsealed));
         let bytes = state(&records, &value("x"));
         let other = Key::new("g", "r", "n", "other").unwrap();
-        assert!(matches!(records.entry(&other, &bytes), Err(RecordError::Place)));
+        assert_matches!(records.entry(&other, &bytes), Err(RecordError::Place));
         let bytes = updated(&records, &value("a"), &value("b"));
-        assert!(matches!(
-            StoredChange::decode(Revision(8), &bytes),
-            Err(RecordError::Place)
-        ));
+        assert_matches!(StoredChange::decode(Revision(8), &bytes), Err(RecordError::Place));
     }
 
     #[test]

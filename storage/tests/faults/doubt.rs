@@ -1,5 +1,6 @@
 //! Failures while a store runs: no write of unknown outcome is shown, nothing waits forever, every failure is visible.
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -93,7 +94,7 @@ async fn a_conflict_with_a_write_of_unknown_outcome_is_unknown() {
     let store = open(&root);
     let results = one_failing_batch(&store, vec![create("one"), create("one")]).await;
     for result in results {
-        assert!(matches!(result, Err(StoreError::Unknown { .. })), "{result:?}");
+        assert_matches!(result, Err(StoreError::Unknown { .. }));
     }
     assert_eq!((ended(&store, "committed"), ended(&store, "unknown")), (1, 2));
     assert_eq!(ended(&store, "conflict"), 0);
@@ -107,7 +108,7 @@ async fn a_second_delete_after_one_of_unknown_outcome_is_unknown() {
     store.transact(create("one")).await.unwrap();
     let transactions = vec![Transaction::delete(key("one"), Revision(2)); 2];
     for result in one_failing_batch(&store, transactions).await {
-        assert!(matches!(result, Err(StoreError::Unknown { .. })), "{result:?}");
+        assert_matches!(result, Err(StoreError::Unknown { .. }));
     }
 }
 
@@ -121,7 +122,7 @@ async fn a_compaction_of_unknown_outcome_leaves_a_store_that_opens() {
     }
     inject("engine-write", "1*return(failed)");
     let result = store.compact(Revision(3)).await;
-    assert!(matches!(result, Err(StoreError::Unknown { .. })), "{result:?}");
+    assert_matches!(result, Err(StoreError::Unknown { .. }));
     let keeper = store.clone();
     tokio::task::spawn_blocking(move || keeper.run_housekeeping())
         .await
@@ -141,10 +142,10 @@ async fn a_store_closes_while_the_engine_is_stalled() {
     let waits = send(&store, create("waits"));
     until(|| queued(&store) == 1).await;
     let late = store.close(Duration::from_millis(50)).await;
-    assert!(matches!(late, Err(StoreError::Closed { .. })), "{late:?}");
+    assert_matches!(late, Err(StoreError::Closed { .. }));
     for result in [first, waits] {
         let result = tokio::time::timeout(LONGEST, result).await.unwrap().unwrap();
-        assert!(matches!(result, Err(StoreError::Closed { .. })), "{result:?}");
+        assert_matches!(result, Err(StoreError::Closed { .. }));
     }
     let dropped = tokio::task::spawn_blocking(move || drop(store));
     tokio::time::timeout(LONGEST, dropped).await.unwrap().unwrap();
@@ -168,8 +169,8 @@ async fn a_panic_of_the_sync_thread_poisons_the_store_and_ends_a_stall() {
     let first = stall(&store).await;
     inject("sync-round", "1*panic(injected)");
     let result = tokio::time::timeout(LONGEST, first).await.unwrap().unwrap();
-    assert!(matches!(result, Err(StoreError::ReadOnly { .. })), "{result:?}");
-    assert!(matches!(store.health(), Health::Failed(_)));
+    assert_matches!(result, Err(StoreError::ReadOnly { .. }));
+    assert_matches!(store.health(), Health::Failed(_));
     assert_eq!(store.current_revision().await.unwrap(), Revision(1));
 }
 

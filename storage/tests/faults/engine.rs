@@ -1,5 +1,6 @@
 //! Errors of the engine, injected at failpoints.
 
+use std::assert_matches;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::task::Poll;
@@ -36,7 +37,7 @@ async fn a_full_disk_at_the_start_names_the_ballast_and_is_not_corruption() {
     let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     let check = |refused: OpenError| {
-        assert!(matches!(refused, OpenError::NoSpace { .. }), "{refused}");
+        assert_matches!(refused, OpenError::NoSpace { .. }, "{refused}");
         let text = refused.to_string();
         assert!(
             text.contains("`ballast`") && !text.contains("accept-loss"),
@@ -107,7 +108,7 @@ async fn at_most_four_reads_of_history_run_even_if_their_watches_are_dropped() {
         assert!(polled.is_pending());
         assert_eq!(store.metrics().replays.get(), 4, "a fifth read began");
         fail::remove("history-read");
-        assert!(matches!(fifth.await, Some(Signal::Change(_))));
+        assert_matches!(fifth.await, Some(Signal::Change(_)));
     }
 }
 
@@ -139,7 +140,7 @@ async fn an_incremental_backup_that_fails_verification_is_not_listed_and_displac
     };
     fail::cfg_callback("copy-before-manifest", truncate_a_new_table).unwrap();
     let refused = store.backup_incrementally(&folder, 1).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, MaintenanceError::Corrupted { .. }, "{refused}");
     assert_eq!(list_backups(&folder).unwrap().len(), 1);
 
     // The next attempt copies the truncated table again.

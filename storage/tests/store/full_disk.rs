@@ -3,6 +3,7 @@
 //! `/dev/full` stands for a file that cannot grow: every write to it fails with `ENOSPC`. Where a process may mount, the
 //! same is tested on a real file system of 160 MiB.
 
+use std::assert_matches;
 use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -155,7 +156,7 @@ async fn errors_that_say_nothing_about_the_data_are_not_corruption() {
     std::fs::remove_file(&lock).unwrap();
     std::fs::create_dir(&lock).unwrap();
     let refused = refusal(RocksStore::open(options(root.path(), PLENTY)));
-    assert!(matches!(refused, OpenError::Engine { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Engine { .. }, "{refused}");
     std::fs::remove_dir(&lock).unwrap();
     // A table cannot be opened.
     let table = std::fs::read_dir(root.path().join("db"))
@@ -169,8 +170,9 @@ async fn errors_that_say_nothing_about_the_data_are_not_corruption() {
     let refused = refusal(RocksStore::open(options(root.path(), PLENTY)));
     assert!(!refused.to_string().contains("accept-loss"), "{refused}");
     let refused = recover(&options(root.path(), PLENTY), true, &|_| {}).unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::Open(OpenError::Engine { .. })),
+    assert_matches!(
+        refused,
+        MaintenanceError::Open(OpenError::Engine { .. }),
         "{refused}"
     );
     std::fs::rename(&kept, &table).unwrap();
@@ -191,7 +193,7 @@ async fn a_new_store_on_a_volume_of_1gi_has_ballast_and_takes_writes_and_backups
     })
     .unwrap();
     let created = store.transact(Transaction::create(key(1), value(100))).await;
-    assert!(matches!(created, Ok(Outcome::Committed { .. })), "{created:?}");
+    assert_matches!(created, Ok(Outcome::Committed { .. }));
     store
         .backup_incrementally(&root.path().join("copies"), 1)
         .unwrap();
@@ -313,7 +315,7 @@ async fn on_the_small_disk(disk: String) {
             Err(error) => break error,
         }
     };
-    assert!(matches!(failed, StoreError::Unknown { .. }), "{failed}");
+    assert_matches!(failed, StoreError::Unknown { .. }, "{failed}");
     drop(store);
     while file.write_all(&block[..4096]).is_ok() {}
     let mut ballast_is_there = true;
@@ -335,14 +337,14 @@ async fn on_the_small_disk(disk: String) {
         );
     }
     let refused = store.transact(Transaction::delete(key(0), Revision(2))).await;
-    assert!(matches!(refused, Err(StoreError::ReadOnly { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::ReadOnly { .. }));
     drop(file);
     std::fs::remove_file(&filler).unwrap();
     store.run_housekeeping();
     assert_eq!(store.health(), Health::Ready);
     // Deletes are accepted at once; for creates the disk is too small.
     let deleted = store.transact(Transaction::delete(key(0), Revision(2))).await;
-    assert!(matches!(deleted, Ok(Outcome::Committed { .. })), "{deleted:?}");
+    assert_matches!(deleted, Ok(Outcome::Committed { .. }));
     store.close(GRACE).await.unwrap();
     let (_, opened) = RocksStore::open(options()).unwrap();
     assert!(opened.objects + 1 >= acknowledged as u64);
@@ -351,8 +353,5 @@ async fn on_the_small_disk(disk: String) {
         path: Path::new(&disk).join("another"),
         ..options()
     }));
-    assert!(
-        matches!(refused, OpenError::FileSystem { kind: "tmpfs", .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, OpenError::FileSystem { kind: "tmpfs", .. }, "{refused}");
 }

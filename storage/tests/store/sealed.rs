@@ -1,5 +1,6 @@
 //! A store whose values are sealed: it keeps every guarantee, and nothing on disk is in clear.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -148,7 +149,7 @@ async fn nothing_is_in_clear_on_disk_under_any_provider() {
         let mut events = store.watch(&KeyRange::all(), Revision(2)).await.unwrap();
         for _ in 0..5 {
             let event = events.next().await;
-            assert!(matches!(event, Some(Signal::Change(_))), "{event:?}");
+            assert_matches!(event, Some(Signal::Change(_)));
         }
         store.close(GRACE).await.unwrap();
         let restored = root.path().join("restored");
@@ -193,10 +194,7 @@ async fn without_the_key_a_store_is_verified_and_backed_up_but_not_exported_or_m
         assert_eq!(report.unopened, 7);
         let store = open(&folder, seal);
         let refused = store.get(&key("one")).await.unwrap_err();
-        assert!(
-            matches!(&refused, StoreError::Sealed { reason, .. } if reason == why),
-            "{refused}"
-        );
+        assert_matches!(&refused, StoreError::Sealed { reason, .. } if reason == why, "{refused}");
         store
             .scan(&KeyRange::all(), At::Latest, Page::default())
             .await
@@ -258,7 +256,7 @@ async fn a_key_is_replaced_while_the_store_is_open() {
     assert_eq!(text(&store, "one").await, MARKER);
     let mut events = store.watch(&KeyRange::all(), Revision(2)).await.unwrap();
     let first = events.next().await;
-    assert!(matches!(first, Some(Signal::Compacted(_))), "{first:?}");
+    assert_matches!(first, Some(Signal::Compacted(_)));
     // And back to no encryption.
     seal.replace(for_everything(vec![
         Provider::Identity,
@@ -341,9 +339,9 @@ async fn a_wrong_key_without_integrity_is_no_corruption_and_the_right_one_helps_
     assert!(store.check_values().unwrap().corrupted.is_empty());
     for name in ["one", "two"] {
         let refused = store.get(&key(name)).await.unwrap_err();
-        assert!(matches!(refused, StoreError::Sealed { .. }), "{refused}");
+        assert_matches!(refused, StoreError::Sealed { .. }, "{refused}");
         let refused = store.remove_corrupted(&key(name), Removable::Corrupted).await;
-        assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
+        assert_matches!(refused, Err(StoreError::Sealed { .. }));
     }
     store.run_housekeeping();
     seal.0.store(1, Ordering::Relaxed);
@@ -358,6 +356,6 @@ async fn a_wrong_key_without_integrity_is_no_corruption_and_the_right_one_helps_
     let removed = store
         .remove_corrupted(&key("one"), Removable::CorruptedOrSealed)
         .await;
-    assert!(matches!(removed, Ok(Outcome::Committed { .. })), "{removed:?}");
+    assert_matches!(removed, Ok(Outcome::Committed { .. }));
     store.close(GRACE).await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! The child process that is killed, or whose engine fails: it does its job and prints what it does.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -103,7 +104,7 @@ async fn write_once(store: &RocksStore, ids: &AtomicU64, random: &mut fastrand::
         Ok(Outcome::Committed { revision }) => Line::Ack(id, revision.0).print(),
         Ok(Outcome::Conflict { .. }) | Err(StoreError::Busy { .. }) => {}
         Err(StoreError::Unknown { .. }) => Line::Unknown(id).print(),
-        Err(StoreError::ReadOnly { .. }) => assert!(matches!(store.health(), Health::Failed(_))),
+        Err(StoreError::ReadOnly { .. }) => assert_matches!(store.health(), Health::Failed(_)),
         Err(other) => panic!("{other}"),
     }
 }
@@ -156,7 +157,7 @@ async fn write(plan: &ChildPlan) {
         let compaction_revision = store.compaction_revisions().watchable_from.0;
         let through = random.u64(compaction_revision.min(plan.compact_through)..=plan.compact_through);
         if let Err(refused) = store.compact(Revision(through)).await {
-            assert!(matches!(store.health(), Health::Failed(_)), "{refused}");
+            assert_matches!(store.health(), Health::Failed(_), "{refused}");
         }
         let (keeper, plan) = (store.clone(), plan.clone());
         let housekeeping = tokio::task::spawn_blocking(move || {
@@ -221,7 +222,7 @@ async fn check_reads_after_failure(store: &RocksStore) -> BTreeSet<u64> {
     store.request_progress();
     assert_eq!(events.next().await, Some(Signal::Progress(scan.revision)));
     let refused = store.transact(Transaction::create(key(99), value(1))).await;
-    assert!(matches!(refused, Err(StoreError::ReadOnly { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::ReadOnly { .. }));
     scan.entries
         .iter()
         .map(|(_, entry)| number(&entry.value))

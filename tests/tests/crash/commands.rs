@@ -1,6 +1,7 @@
 //! Restore, import and recovery: killed at any step, they leave no store or a complete one, and the repeated command
 //! ends with every object.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -129,8 +130,9 @@ impl Source {
             };
             // It never writes into an existing folder.
             let refused = repeat(&options(&folder, false)).unwrap_err();
-            assert!(
-                matches!(refused, MaintenanceError::Open(OpenError::NotEmpty { .. })),
+            assert_matches!(
+                refused,
+                MaintenanceError::Open(OpenError::NotEmpty { .. }),
                 "{injection:?}: {refused}"
             );
             std::fs::remove_dir_all(&folder).unwrap();

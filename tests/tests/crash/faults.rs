@@ -1,6 +1,7 @@
 //! Failures without a crash: a write with an unknown outcome is not served, no other write follows, and a reopen
 //! decides.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -71,18 +72,12 @@ async fn unknown_outcome(point: &'static str, actions: &str) -> bool {
     let mut events = store.watch(&KeyRange::all(), Revision(3)).await.unwrap();
     injected.begin(actions);
     let answer = store.transact(Transaction::create(key(2), value(2))).await;
-    assert!(
-        matches!(answer, Err(StoreError::Unknown { .. })),
-        "{point}: {answer:?}"
-    );
+    assert_matches!(answer, Err(StoreError::Unknown { .. }), "{point}: {answer:?}");
     injected.end();
 
-    assert!(matches!(store.health(), Health::Failed(_)), "{point}");
+    assert_matches!(store.health(), Health::Failed(_), "{point}");
     let refused = store.transact(Transaction::create(key(3), value(3))).await;
-    assert!(
-        matches!(refused, Err(StoreError::ReadOnly { .. })),
-        "{point}: {refused:?}"
-    );
+    assert_matches!(refused, Err(StoreError::ReadOnly { .. }), "{point}: {refused:?}");
     // Published writes are served, the one with the unknown outcome is not.
     assert_eq!(store.current_revision().await.unwrap(), Revision(2));
     assert!(store.get(&key(1)).await.unwrap().entry.is_some());
@@ -144,9 +139,9 @@ async fn failed_sync(point: &'static str, durability: Durability) {
     store.run_housekeeping();
     assert_eq!(store.health(), Health::Ready, "{point}");
     store.run_housekeeping();
-    assert!(matches!(store.health(), Health::Failed(_)), "{point}");
+    assert_matches!(store.health(), Health::Failed(_), "{point}");
     let refused = store.transact(Transaction::create(key(11), value(1))).await;
-    assert!(matches!(refused, Err(StoreError::ReadOnly { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::ReadOnly { .. }));
     let shown = state_at(&store, At::Latest).await;
     assert_eq!(shown.len(), 10, "{point}");
     drop(store);
@@ -316,7 +311,7 @@ async fn a_full_queue_rejects_with_a_retry_time() {
     }
     injected.end();
     while let Some(answer) = others.join_next().await {
-        assert!(matches!(answer.unwrap(), Ok(Outcome::Committed { .. })));
+        assert_matches!(answer.unwrap(), Ok(Outcome::Committed { .. }));
     }
     in_progress.await.unwrap().unwrap();
     assert_eq!(store.current_revision().await.unwrap(), Revision(6));
@@ -349,7 +344,7 @@ async fn an_interrupted_restore_is_not_a_store() {
     let Err(refused) = RocksStore::open(target.clone()) else {
         panic!("an incomplete restore opened as a store");
     };
-    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Corrupted { .. }, "{refused}");
     std::fs::remove_dir_all(&target.path).unwrap();
     restore(&backup.path, &target, &|_, value| Ok(value), &quiet).unwrap();
     assert_eq!(

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use drydock_drain::metadata::annotation;
 use drydock_drain::pods::pod_fields;
-use drydock_drain::surge::annotation;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::checks::{Check, UnknownCheck};

@@ -7,13 +7,14 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use drydock_drain::autoscalers::karpenter::{self, DO_NOT_DISRUPT};
 use drydock_drain::budgets::{self, PdbVerdict};
+use drydock_drain::metadata::annotation;
 use drydock_drain::node_drain::drainers::OnBlockingPdb;
 use drydock_drain::node_drain::{DeadlineSetting, upgrader_of};
 use drydock_drain::nodes::AUTOSCALER_TAINT;
 use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::role;
 use drydock_drain::self_test::BridgeFailure;
-use drydock_drain::surge::{annotation, scaled};
+use drydock_drain::surge::scaled;
 use drydock_drain::text::times;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};

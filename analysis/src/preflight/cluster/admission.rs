@@ -6,8 +6,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use drydock_drain::metadata::annotation;
 use drydock_drain::pods::{self, pod_fields};
-use drydock_drain::surge::annotation;
 use k8s_openapi::api::core::v1::{
     Container, LimitRange, LimitRangeItem, Pod, PodAffinityTerm, ResourceQuota,
 };

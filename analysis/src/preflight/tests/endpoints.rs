@@ -1,5 +1,7 @@
 //! Tests the prediction that a Service loses its last ready endpoint.
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 
 use super::check::upgraded;
@@ -107,7 +109,7 @@ fn a_drain_that_evicts_the_only_pod_of_a_daemon_set_takes_its_service_down() {
         .workloads
         .remove(0)
         .findings;
-    assert!(matches!(&findings[..], [one] if one.is_warning && one.cause.contains("Service ingress")));
+    assert_matches!(&findings[..], [one] if one.is_warning && one.cause.contains("Service ingress"));
     left_alone("ab").ends("");
 }
 

@@ -1,5 +1,6 @@
 //! Values that the store cannot read.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -155,7 +156,7 @@ async fn removal_of_an_object_the_cache_never_read_expires_watches() {
             .await;
         for watcher in [&mut live, &mut late] {
             let end = watcher.next_buffer(&Lines::default()).await.unwrap().unwrap_err();
-            assert!(matches!(end, WatchEnd::Expired { .. }), "{end}");
+            assert_matches!(end, WatchEnd::Expired { .. }, "{end}");
         }
         fixture.put(&key("a", "2"), &thing("a", 9)).await;
         fixture.put(&key("b", "1"), &thing("a", 10)).await;

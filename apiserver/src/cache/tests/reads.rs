@@ -1,5 +1,6 @@
 //! Lists and gets at different revisions.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use drydock_storage::memory::MemoryStore;
@@ -168,7 +169,7 @@ async fn reads_wait_three_seconds_for_a_future_revision() {
     assert_eq!(error.to_string(), "Too large resource version: 9, current: 2");
     assert_eq!(start.elapsed().as_secs(), 3);
     let error = fixture.cache.reads.exactly(Revision(9)).await.unwrap_err();
-    assert!(matches!(error, ReadError::TooLargeResourceVersion { .. }));
+    assert_matches!(error, ReadError::TooLargeResourceVersion { .. });
 
     let cache = fixture.cache.clone();
     let waiting = tokio::spawn(async move { cache.reads.not_older_than(Revision(3)).await });
@@ -231,14 +232,12 @@ async fn past_states_are_exact_from_memory_and_from_the_store_and_expire() {
         fixture.store.compact(Revision(6)).await.unwrap();
         assert!(fixture.cache.reads.exactly(Revision(7)).await.is_ok());
         let error = fixture.cache.reads.exactly(Revision(6)).await.unwrap_err();
-        assert!(
-            matches!(
-                error,
-                ReadError::Expired {
-                    oldest: Revision(7),
-                    ..
-                }
-            ),
+        assert_matches!(
+            error,
+            ReadError::Expired {
+                oldest: Revision(7),
+                ..
+            },
             "{error}"
         );
     }
@@ -262,7 +261,7 @@ async fn the_state_of_a_page_survives_compaction_for_the_window_only() {
     );
     tokio::time::sleep(Duration::from_secs(301)).await;
     let error = fixture.cache.reads.continued(page.revision).await.unwrap_err();
-    assert!(matches!(error, ReadError::Expired { .. }), "{error}");
+    assert_matches!(error, ReadError::Expired { .. }, "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Tests watches while the cache loses its watch stream from the store, or is reloaded.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -75,14 +76,12 @@ async fn a_watch_polled_during_a_reload_does_not_skip_the_gap() {
             .expect("it expires"),
     };
     let end = end.unwrap().unwrap_err();
-    assert!(
-        matches!(
-            end,
-            WatchEnd::Expired {
-                since: Revision(2),
-                ..
-            }
-        ),
+    assert_matches!(
+        end,
+        WatchEnd::Expired {
+            since: Revision(2),
+            ..
+        },
         "{end}"
     );
 }
@@ -119,7 +118,7 @@ async fn an_event_that_contradicts_the_cache_causes_a_reload() {
         let start = Instant::now();
         fixture.write(&one, then.clone()).await;
         let end = watcher.next_buffer(&Lines::default()).await.unwrap().unwrap_err();
-        assert!(matches!(end, WatchEnd::Expired { .. }), "{end}");
+        assert_matches!(end, WatchEnd::Expired { .. }, "{end}");
         assert!(start.elapsed() <= Duration::from_secs(10), "within the stagger");
         let found = things(fixture.cache.reads.newest().unwrap().matches(&everything()));
         let found = found.into_values().map(|(_, thing)| thing).next();
@@ -164,7 +163,7 @@ async fn a_cache_that_differs_from_its_store_is_reloaded() {
     let start = Instant::now();
     // The periodic consistency check finds the difference. The watch has missed an event, so it expires.
     let end = watcher.next_buffer(&Lines::default()).await.unwrap().unwrap_err();
-    assert!(matches!(end, WatchEnd::Expired { .. }), "{end}");
+    assert_matches!(end, WatchEnd::Expired { .. }, "{end}");
     assert!(
         (299..=460).contains(&start.elapsed().as_secs()),
         "{:?}",

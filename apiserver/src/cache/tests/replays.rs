@@ -1,5 +1,7 @@
 //! Watches that read the store's history because memory does not reach back far enough.
 
+use std::assert_matches;
+
 use drydock_storage::Revision;
 
 use super::super::*;
@@ -64,7 +66,7 @@ async fn a_watch_that_gets_no_replay_permit_in_time_is_refused() {
     let replays = &fixture.cache.parts().replays;
     let reading = [replays.permit().await, replays.permit().await];
     let refused = fixture.cache.subscribe(request(start, 60)).await;
-    assert!(matches!(refused.err(), Some(ReadError::Busy { .. })));
+    assert_matches!(refused.err(), Some(ReadError::Busy { .. }));
     assert_eq!(
         fixture.cache.reads.exactly(Revision(3)).await.unwrap().count(),
         1,

@@ -1,5 +1,7 @@
 //! Reads before the cache has been filled.
 
+use std::assert_matches;
+
 use drydock_storage::memory::MemoryStore;
 use drydock_storage::{Revision, Store};
 
@@ -42,10 +44,10 @@ async fn an_unfilled_cache_serves_gets_from_the_store_and_refuses_unlimited_list
         bookmarks: false,
         timeout: HOUR,
     };
-    assert!(matches!(
+    assert_matches!(
         cache.subscribe(watch).await.err(),
         Some(ReadError::NotReady { .. })
-    ));
+    );
 }
 
 /// A page that continues a list has the revision of the first page, even after a write.
@@ -103,5 +105,5 @@ async fn an_unfilled_cache_refuses_future_and_expired_revisions() {
         .list(&query(everything(), 2), ListState::Continued(Revision(5)))
         .await
         .unwrap_err();
-    assert!(matches!(expired, ReadError::Expired { .. }), "{expired}");
+    assert_matches!(expired, ReadError::Expired { .. }, "{expired}");
 }

@@ -1,6 +1,8 @@
 //! Tests a kind with two served versions. An object written in one version can be read, listed and watched in both, and field
 //! ownership carries over between them.
 
+use std::assert_matches;
+
 use drydock_storage::{Key, Outcome, Transaction};
 
 use super::*;
@@ -256,7 +258,7 @@ async fn store_as(served: &Served, n: usize, form: &str, mut object: Value) {
         .transact(Transaction::create(key, value))
         .await
         .unwrap();
-    assert!(matches!(outcome, Outcome::Committed { .. }));
+    assert_matches!(outcome, Outcome::Committed { .. });
 }
 
 #[tokio::test]

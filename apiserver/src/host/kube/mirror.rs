@@ -110,6 +110,8 @@ pub(super) async fn mirror<K: kube::Resource, T: PartialEq>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use k8s_openapi::api::core::v1::Namespace as KubeNamespace;
 
     use super::*;
@@ -168,10 +170,7 @@ mod tests {
         events.send(Event::Delete(object("b", &[], false))).await.unwrap();
         settled().await;
         tokio::task::yield_now().await;
-        assert!(matches!(
-            copy.get("a").unwrap().state(),
-            Namespace::Terminating(_)
-        ));
+        assert_matches!(copy.get("a").unwrap().state(), Namespace::Terminating(_));
         drop(events);
         task.await.unwrap();
     }

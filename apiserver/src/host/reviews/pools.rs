@@ -176,6 +176,8 @@ impl Drop for ReviewPermit {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::{FutureExt as _, future::join_all};
     use tokio::task::unconstrained;
 
@@ -239,8 +241,8 @@ mod tests {
         }
         assert_eq!(calls.len(), USERS.in_flight / 4);
         let at_once = |user| pool.acquire(user).now_or_never();
-        assert!(matches!(at_once("greedy"), Some(Err(HostError::Overloaded))));
-        assert!(matches!(at_once("modest"), Some(Ok(_))));
+        assert_matches!(at_once("greedy"), Some(Err(HostError::Overloaded)));
+        assert_matches!(at_once("modest"), Some(Ok(_)));
         // When a call ends, one waiting review is admitted. The others time out after `queue_time`, and leave the pool.
         calls.pop();
         let begun = Instant::now();
@@ -259,7 +261,7 @@ mod tests {
             held.push(pool.acquire(&format!("u{number}")).await.unwrap());
         }
         let begun = Instant::now();
-        assert!(matches!(pool.acquire("late").await, Err(HostError::Overloaded)));
+        assert_matches!(pool.acquire("late").await, Err(HostError::Overloaded));
         assert_eq!(begun.elapsed(), MAX_WAIT);
     }
 }

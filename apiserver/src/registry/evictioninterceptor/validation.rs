@@ -11,7 +11,7 @@ use drydock_client::evictioninterceptor::{
 use drydock_client::evictionrequest::HEARTBEAT_DEADLINE_SECONDS;
 use drydock_machinery::expression::Expression;
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use drydock_machinery::names::{AllowedNames, dns_subdomain_errors, label_key_errors};
+use drydock_machinery::names::{AllowedNames, dns_subdomain_errors, unique_key_errors};
 use drydock_machinery::selector::label::validate_label_selector;
 
 use crate::registry::numbers::range_error;
@@ -121,7 +121,7 @@ fn condition_errors(conditions: &[MatchCondition], known: &[MatchCondition], pat
     let mut names = BTreeSet::new();
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        errors.extend(condition_name_errors(
+        errors.extend(unique_key_errors(
             &condition.name,
             &mut names,
             &path.child("name"),
@@ -137,17 +137,4 @@ fn condition_errors(conditions: &[MatchCondition], known: &[MatchCondition], pat
         }
     }
     errors
-}
-
-fn condition_name_errors<'a>(name: &'a str, seen: &mut BTreeSet<&'a str>, path: &FieldPath) -> ErrorList {
-    if name.is_empty() {
-        return FieldError::required(path, "").into();
-    }
-    if !seen.insert(name) {
-        return FieldError::duplicate(path, name).into();
-    }
-    label_key_errors(name)
-        .iter()
-        .map(|detail| FieldError::invalid(path, name, detail))
-        .collect()
 }

@@ -395,8 +395,8 @@ async fn read_facts(
     scope: &mut CheckScope<'_>,
     clock: &dyn Clock,
 ) -> Result<(ClusterFacts, InstallationState, Option<BridgeSettings>), Error> {
-    // If the whole cluster is checked, prefer one cluster-wide list to a list for each namespace. That is pointless for a dump,
-    // which has no round trips to save.
+    // A check of the whole cluster lists each kind once for all namespaces, to save round trips. `scope.pods` is set only for a
+    // dump, which needs no round trips.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
     read.surge_workloads.replace(scope.surge_workloads.take());
     let everything = ListParams::default();

@@ -572,6 +572,7 @@ pub(super) async fn explain_one(
 
 #[cfg(test)]
 mod tests {
+
     use serde_json::json;
 
     use super::*;

@@ -344,6 +344,7 @@ pub(super) async fn read_nodes(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use drydock_machinery::clock::SystemClock;
@@ -458,11 +459,9 @@ mod tests {
             });
             let wait = follow(&session, "m", goal, INTERVAL, Some(Format::Name), &SystemClock).await;
             // The maintenance is complete, but is never deleted.
-            assert!(
-                matches!(
-                    (goal, &wait),
-                    (DrainGoal::Completed, Ok(())) | (DrainGoal::Gone, Err(Error::TimedOut(_)))
-                ),
+            assert_matches!(
+                (goal, &wait),
+                (DrainGoal::Completed, Ok(())) | (DrainGoal::Gone, Err(Error::TimedOut(_))),
                 "{goal:?}: {wait:?}"
             );
         }

@@ -69,6 +69,8 @@ async fn has_load_balancers(session: &Session) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::api::{merged, typed};
     use crate::mock;
@@ -140,7 +142,7 @@ mod tests {
             json!({"template": {"busyPodTimeoutSeconds": 5}}),
         ] {
             let error = create(&old, "r", spec(&changes)).await.unwrap_err();
-            assert!(matches!(error, Error::Refused(_)), "{changes}: {error}");
+            assert_matches!(error, Error::Refused(_), "{changes}: {error}");
         }
     }
 }

@@ -165,6 +165,8 @@ fn response(status: StatusCode, media_type: &'static str, body: String) -> Respo
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const HOST: &[&str] = &["127.0.0.1:8080"];
@@ -261,10 +263,7 @@ mod tests {
                 Query::Pod("a".to_owned(), "b.c".to_owned()),
             ),
         ] {
-            assert!(
-                matches!(routed("GET", HOST, path), Route::Query(query) if query == expected),
-                "{path}"
-            );
+            assert_matches!(routed("GET", HOST, path), Route::Query(query) if query == expected, "{path}");
         }
     }
 

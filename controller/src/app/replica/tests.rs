@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::pending;
 use std::sync::mpsc::sync_channel;
 
@@ -148,7 +149,7 @@ async fn a_replaced_leader_serves_until_it_has_left_its_service() {
         scene.replica.pod = OwnPod::new(&scene.replica.context, "system", pod);
         scene.replica.has_webhook = has_webhook;
         let (ended, times) = scene.play(candidate, async { scene.lose_lease() }).await;
-        assert!(matches!(ended, Err(ExitReason::LeadershipLost)), "{ended:?}");
+        assert_matches!(ended, Err(ExitReason::LeadershipLost));
         assert_eq!((times, &*scene.api.holder()), ([2, 2, closed_at], "other"));
     }
 }
@@ -162,7 +163,7 @@ async fn a_task_that_ends_leads_to_the_same_exit() {
         assert_eq!(scene.api.holder(), "");
     };
     let (ended, times) = scene.play(candidate, events).await;
-    assert!(matches!(ended, Err(ExitReason::TaskEnded)), "{ended:?}");
+    assert_matches!(ended, Err(ExitReason::TaskEnded));
     assert_eq!(times, [1, 1, 22]);
 }
 
@@ -176,7 +177,7 @@ async fn a_leader_that_gives_up_stays_ready_until_kube_apiserver_answers_or_for_
             scene.api.set_unavailable(false);
         };
         let (ended, [stopped, unready, closed]) = scene.play(candidate, events).await;
-        assert!(matches!(ended, Err(ExitReason::WatchFailed { .. })), "{ended:?}");
+        assert_matches!(ended, Err(ExitReason::WatchFailed { .. }));
         assert!((120..140).contains(&stopped), "{stopped}");
         assert!(
             unready.abs_diff((outage + 2).min(stopped + 600)) <= 1,

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::fixtures::{api_double, clock_at, context, empty_stores, pod, typed};
 use crate::runtime::informer::Store;
@@ -61,7 +63,7 @@ async fn complete_pods_are_listed_only_when_a_selector_matches() {
         stores.interceptors = Store::synced_with(vec![(*interceptor(1, &json!({}))).clone()]);
         let controller = Controller::new(context(stores, clients, &clock_at(0)), Arc::default());
         let outcome = controller.reconcile("a.example.com".to_owned()).await;
-        assert!(matches!(outcome, Outcome::Wait(Some(_))), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Wait(Some(_)));
         let received = received.lock().unwrap().clone();
         let listed = received.iter().filter(|request| request.method == "GET").count();
         assert_eq!(listed, lists);
@@ -85,7 +87,7 @@ async fn rule_for_namespaces_makes_pods_of_an_unknown_namespace_wait() {
     let rules = InterceptorRuleCache::default();
     let matching = rules.matching(&context.stores, &context.clients.host, &pod);
     let matching = matching.await.unwrap();
-    assert!(matches!(matching, rules::RuleMatches::Unknown(_)), "{matching:?}");
+    assert_matches!(matching, rules::RuleMatches::Unknown(_));
 }
 
 #[tokio::test]
@@ -101,10 +103,7 @@ async fn rule_that_cannot_be_compiled_is_reported_and_makes_its_pods_wait() {
     let context = context(stores, clients, &clock_at(0));
     let matching = rules.matching(&context.stores, &context.clients.host, &pod);
     let matching = matching.await.unwrap();
-    assert!(
-        matches!(&matching, rules::RuleMatches::Unknown(rule) if rule.name == "a.example.com"),
-        "{matching:?}"
-    );
+    assert_matches!(&matching, rules::RuleMatches::Unknown(rule) if rule.name == "a.example.com");
     let controller = Controller::new(context, rules);
     controller.reconcile("a.example.com".to_owned()).await;
     let status = received.lock().unwrap().last().unwrap().body["status"].clone();

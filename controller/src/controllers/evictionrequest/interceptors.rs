@@ -308,6 +308,8 @@ fn declarations(pod: &Pod) -> Declarations<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
     use drydock_machinery::interceptors::LIST_ANNOTATION;
     use serde_json::{Value, json};
@@ -448,7 +450,7 @@ mod tests {
 
         let list: Vec<_> = (0..16).map(|index| format!("i{index}.example.com")).collect();
         all["metadata"]["annotations"][LIST_ANNOTATION] = json!(list.join(","));
-        assert!(matches!(order(&all), Err(OrderError::TooMany(excess)) if excess.count == 20));
+        assert_matches!(order(&all), Err(OrderError::TooMany(excess)) if excess.count == 20);
     }
 
     impl BuiltInInterceptor for bool {

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
@@ -284,7 +285,7 @@ fn blocked_by_budget() -> (u16, Value) {
 async fn pod_without_interceptors_is_evicted_after_one_write() {
     let scenario = Scenario::new(&json!({}), vec![pod()], Vec::new(), accepted());
     let outcome = scenario.reconcile().await;
-    assert!(matches!(outcome, Outcome::Wait(Some(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Wait(Some(_)));
     assert_eq!(scenario.calls(), ["PATCH status", "POST eviction"]);
     let received = scenario.received.lock().unwrap().clone();
     assert_eq!(received[0].body["metadata"], json!({"resourceVersion": "1"}));
@@ -453,7 +454,7 @@ async fn refusal_of_a_slow_eviction_is_recorded_with_the_time_of_its_write() {
         (code, response.clone())
     });
     let outcome = scenario.reconcile().await;
-    assert!(matches!(outcome, Outcome::Wait(Some(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Wait(Some(_)));
     let status = &scenario.stored()["status"];
     assert_eq!(status["podEvictionStatus"]["failedAPIEvictionCounter"], 1);
     assert_eq!(

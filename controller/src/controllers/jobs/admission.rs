@@ -95,6 +95,8 @@ fn pod_of(job: &Job) -> Pod {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -106,19 +108,17 @@ mod tests {
             classify_pod_error(Error::Status(typed(json!({"code": code, "message": message}))))
         };
         let forbidden = r#"pods is forbidden: User "c" cannot create resource "pods""#;
-        assert!(matches!(conclude(403, forbidden), JobTemplateError::Rejected(_)));
+        assert_matches!(conclude(403, forbidden), JobTemplateError::Rejected(_));
         for (code, message) in [
             (403, "violates PodSecurity"),
             (400, "webhook denied"),
             (422, "policy denied"),
         ] {
-            assert!(
-                matches!(conclude(code, message), JobTemplateError::PodRejected(cause) if cause == message)
-            );
+            assert_matches!(conclude(code, message), JobTemplateError::PodRejected(cause) if cause == message);
         }
-        assert!(matches!(
+        assert_matches!(
             conclude(500, "failed calling webhook"),
             JobTemplateError::Rejected(_)
-        ));
+        );
     }
 }

@@ -1,7 +1,6 @@
 //! Makes the live (uncached) reads that the rollout planner asks for.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use drydock_client::metadata::Lean;
@@ -19,7 +18,6 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use kube::core::{ApiResource, NotUsed, Object};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use super::children::{self, uid_of};
 use super::evaluator::TriggerEvaluator;
@@ -30,7 +28,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::jobs::{self, JobTemplateError, describe};
 use crate::controllers::nodemaintenance::lookups::InterceptorLookups;
-use crate::runtime::api::{Clients, Error, call, for_each_listed};
+use crate::runtime::api::{Clients, Error, call, find, for_each_listed};
 use crate::runtime::informer::Store;
 
 /// How many reads are made at a time.
@@ -104,7 +102,7 @@ impl Reader<'_> {
         match read {
             Read::Node(name) => return Box::pin(self.node(name)).await,
             Read::Maintenance(name) => {
-                let child = get::<NodeMaintenance>(&Api::all(drydock.clone()), &name).await?;
+                let child = find::<NodeMaintenance>(&Api::all(drydock.clone()), &name).await?;
                 found.maintenances.insert(name, child);
             }
             Read::Cordoned => {
@@ -177,7 +175,7 @@ impl Reader<'_> {
     }
 
     async fn node(&self, name: String) -> Result<LiveReads, Error> {
-        let node: Option<Node> = get(&Api::all(self.context.clients.host.clone()), &name).await?;
+        let node: Option<Node> = find(&Api::all(self.context.clients.host.clone()), &name).await?;
         let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
         // Evaluating gates can take long, so it runs on the blocking pool.
         let evaluated = tokio::task::spawn_blocking(move || {
@@ -306,13 +304,6 @@ pub(super) async fn rollouts(
         cached.push(NodeRollout::clone(&found));
     }
     Ok(cached)
-}
-
-async fn get<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> Result<Option<K>, Error> {
-    match call(api.get(name)).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 #[cfg(test)]

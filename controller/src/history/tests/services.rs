@@ -1,5 +1,7 @@
 //! Outages in which a Service loses its last ready endpoint, while its workload need not lose its last replica.
 
+use std::assert_matches;
+
 use drydock_drain::history::Harm;
 use drydock_machinery::clock::Clock as _;
 
@@ -176,11 +178,7 @@ async fn an_outage_ends_when_the_service_selects_another_pod_or_is_deleted() {
         assert_eq!(world.gaps(), [("primary".to_owned(), None)]);
         world.replicas[0].0.services.deliver(event);
         world.pass(3, Some(&mut recorder)).await;
-        assert!(
-            matches!(world.gaps()[..], [(_, Some(4..=5))]),
-            "{:?}",
-            world.gaps()
-        );
+        assert_matches!(world.gaps()[..], [(_, Some(4..=5))], "{:?}", world.gaps());
     }
 }
 

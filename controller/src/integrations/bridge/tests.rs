@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -225,7 +226,7 @@ async fn own_evictions_and_dry_runs_write_nothing() {
         .await
         .unwrap();
     assert_eq!(outcome, "dry_run");
-    assert!(matches!(answer, Answer::Allow { warning: Some(warning) } if warning.contains("a.example.com")));
+    assert_matches!(answer, Answer::Allow { warning: Some(warning) } if warning.contains("a.example.com"));
     assert_eq!(calls(&received), [""; 0]);
 }
 
@@ -244,7 +245,7 @@ async fn the_descheduler_has_more_time() {
     let (bridge, received, _) = bridge(stores(&intercepted(), Some(request(&asked_until(900)))), answers);
     let patch = json!({"request": {"object": {"metadata": {"annotations": {"requested-by": "sigs.k8s.io/descheduler"}}}}});
     let (_, answer) = bridge.ask(&review(&patch)).await.unwrap();
-    assert!(matches!(&answer, Answer::RetryLater { message } if message.contains("triggered evacuation")));
+    assert_matches!(&answer, Answer::RetryLater { message } if message.contains("triggered evacuation"));
     let written = received.lock().unwrap().last().cloned().unwrap();
     let annotation = written.body["metadata"]["annotations"][REQUESTER.annotation].to_string();
     assert!(annotation.contains("1970-01-01T02:00:00Z"), "{annotation}");
@@ -393,9 +394,7 @@ async fn too_many_interceptors_are_told_and_never_requested() {
     let (bridge, received, _) = bridge(stores(&patch, None), answers);
     let (outcome, answer) = bridge.ask(&review(&json!({}))).await.unwrap();
     assert_eq!(outcome, "refused");
-    assert!(
-        matches!(&answer, Answer::RetryLater { message, .. } if message.contains("16 interceptors") && !message.contains("triggered"))
-    );
+    assert_matches!(&answer, Answer::RetryLater { message, .. } if message.contains("16 interceptors") && !message.contains("triggered"));
     assert_eq!(calls(&received), [""; 0]);
 }
 
@@ -434,7 +433,7 @@ async fn a_request_that_is_held_after_its_end_holds_its_pod_for_a_minute() {
         assert_eq!(bridge.ask(&review(&json!({}))).await.unwrap().0, "refused");
         clock.advance(Duration::from_secs(1));
         let failed = bridge.ask(&review(&json!({}))).await.unwrap_err();
-        assert!(matches!(failed, ReviewError::StuckOnFinalizers), "{failed}");
+        assert_matches!(failed, ReviewError::StuckOnFinalizers, "{failed}");
         assert_eq!(calls(&received), [""; 0]);
     }
 }

@@ -252,6 +252,8 @@ impl InterceptorWait {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use drydock_client::evictionhook::interceptor_name;
     use drydock_client::evictionrequest::{
         DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION, STATEFUL_SET_INTERCEPTOR,
@@ -318,7 +320,7 @@ mod tests {
         };
         assert_eq!(first.pending, ["a.example.com", "b.example.com"]);
         let second = by_request(&request(&status(DAEMON_SET_INTERCEPTOR, &["a.example.com"])));
-        assert!(matches!(second, Some(InterceptorVerdict::Wait(wait)) if wait.pending == ["b.example.com"]));
+        assert_matches!(second, Some(InterceptorVerdict::Wait(wait)) if wait.pending == ["b.example.com"]);
         let done = ["a.example.com", DAEMON_SET_INTERCEPTOR, "b.example.com"];
         let done = by_request(&request(&status(IMPERATIVE_EVICTION, &done)));
         assert_eq!(done, Some(InterceptorVerdict::Pass(PassReason::Done)));

@@ -261,6 +261,8 @@ pub(super) fn retry_after(preemption: &Preemption, now: Timestamp) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -392,10 +394,7 @@ mod tests {
         assert_eq!(parse_wait("601s", 1), Err(InvalidWait::TooLong));
         assert_eq!(parse_wait("1s", 2_000_000_000), Err(InvalidWait::System));
         for text in ["90", "", "-1s"] {
-            assert!(
-                matches!(parse_wait(text, 1), Err(InvalidWait::Syntax(_))),
-                "{text}"
-            );
+            assert_matches!(parse_wait(text, 1), Err(InvalidWait::Syntax(_)), "{text}");
         }
     }
 

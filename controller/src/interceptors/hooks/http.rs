@@ -136,6 +136,8 @@ pub(super) async fn send(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -194,7 +196,7 @@ mod tests {
     #[tokio::test]
     async fn what_another_protocol_answers_is_not_repeated() {
         let error = exchange("-ERR secret\r\n").await.0.unwrap_err();
-        assert!(matches!(error, Error::Protocol), "{error}");
+        assert_matches!(error, Error::Protocol, "{error}");
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod facts;
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use drydock_client::evictionhook::{EvictionHook, Phase, Slot};
@@ -687,7 +688,7 @@ async fn a_job_that_may_not_be_read_is_unreadable_and_a_missing_one_is_absent() 
     };
     assert_eq!(progress().await, ActionProgress::Absent);
     scene.serve("jobs/j", failure(403, "Forbidden", "no", json!({})).1);
-    assert!(matches!(progress().await, ActionProgress::Unreadable(_)));
+    assert_matches!(progress().await, ActionProgress::Unreadable(_));
 }
 
 #[tokio::test]

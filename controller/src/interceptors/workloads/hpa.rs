@@ -303,6 +303,8 @@ fn wait_for_extra_pod(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::model::fixtures::{at, completed, member, timer};
     use super::*;
 
@@ -373,16 +375,14 @@ mod tests {
         let gives_up = |min, members: &[WorkloadPod]| {
             decide(&hpa(min, 9), raise.as_ref(), members, timer(1)).1["a"].clone()
         };
-        assert!(
-            matches!(gives_up(7, &members), WorkloadVerdict::Unreplaced(..)),
-            "an edit"
-        );
+        assert_matches!(gives_up(7, &members), WorkloadVerdict::Unreplaced(..), "an edit");
         let mut members = Vec::from(members);
         members.push(member("c", WorkloadStage::Unrequested));
         assert!(!gives_up(4, &members).gives_up());
         members[0].ready_since = None;
-        assert!(
-            matches!(gives_up(4, &members), WorkloadVerdict::Unreplaced(..)),
+        assert_matches!(
+            gives_up(4, &members),
+            WorkloadVerdict::Unreplaced(..),
             "a failed probe"
         );
     }

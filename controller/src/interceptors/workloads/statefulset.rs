@@ -98,6 +98,8 @@ fn decide(set: &StatefulSet, members: &[WorkloadPod], timer: SurgeTimer) -> Verd
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::model::fixtures::{at, completed, member, timer};
     use super::*;
 
@@ -161,10 +163,10 @@ mod tests {
         assert!(!decide(&set, &members, timer(109))["db-0"].is_final());
         assert_eq!(completed(&decide(&set, &members, timer(110))), ["db-0"]);
         assert!(!decide(&set, &members[..1], timer(599))["db-0"].is_final());
-        assert!(matches!(
+        assert_matches!(
             decide(&set, &members[..1], timer(600))["db-0"],
             WorkloadVerdict::TimedOut(_)
-        ));
+        );
         set.is_on_delete = true;
         assert_eq!(completed(&decide(&set, &members[..1], timer(0))), ["db-0"]);
     }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -236,7 +238,7 @@ async fn the_fence_applies_on_both_routes_and_causes_no_fallback() {
     let all = Connections::of(&host.config, Some(&direct), &transport);
     for expected in [false, true] {
         let error = call(&all.calls.drydock, "POST").await.unwrap_err();
-        assert!(matches!(error, kube::Error::Service(error) if error.is::<NotLeading>()));
+        assert_matches!(error, kube::Error::Service(error) if error.is::<NotLeading>());
         assert_eq!(is_fallback(&transport), expected);
         call(&all.calls.drydock, "GET").await.unwrap();
     }

@@ -1,5 +1,7 @@
 //! Applies as a server carries them out. The expected results are those of kube-apiserver 1.37.
 
+use std::assert_matches;
+
 use serde_json::json;
 
 use super::*;
@@ -131,7 +133,7 @@ impl Object {
     #[track_caller]
     fn conflicts(&mut self, manager: &str, config: &Value, options: Options, message: &str) -> &mut Self {
         let error = self.try_apply(manager, config, options).expect_err(message);
-        assert!(matches!(error, ApplyError::Conflicts(_)), "{error}");
+        assert_matches!(error, ApplyError::Conflicts(_), "{error}");
         assert_eq!(error.to_string(), format!("Apply failed with {message}"));
         self
     }

@@ -166,6 +166,8 @@ pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn mode(path: &Path) -> u32 {
@@ -258,9 +260,6 @@ mod tests {
     fn a_format_that_does_not_parse_is_corruption() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("format"), b"{").unwrap();
-        assert!(matches!(
-            Format::read(folder.path()),
-            Err(OpenError::Corrupted { .. })
-        ));
+        assert_matches!(Format::read(folder.path()), Err(OpenError::Corrupted { .. }));
     }
 }

@@ -159,6 +159,8 @@ pub(crate) fn closed() -> StoreError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -176,16 +178,13 @@ mod tests {
         lifecycle.forbid_writes("later");
         lifecycle.allow_writes();
         assert_eq!(lifecycle.health(), Health::Failed("sync failed".to_owned()));
-        assert!(matches!(
+        assert_matches!(
             lifecycle.check_writable(),
             Err(StoreError::ReadOnly { limit: None, .. })
-        ));
+        );
         lifecycle.check_readable().unwrap();
         lifecycle.close();
-        assert!(matches!(
-            lifecycle.check_readable(),
-            Err(StoreError::Closed { .. })
-        ));
+        assert_matches!(lifecycle.check_readable(), Err(StoreError::Closed { .. }));
         assert_eq!(gauge.get(), i64::from(POISONED));
     }
 

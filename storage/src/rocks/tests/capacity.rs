@@ -1,5 +1,6 @@
 //! Full disks and the limit for objects.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,16 +28,16 @@ async fn a_nearly_full_disk_accepts_deletes_but_no_creates() {
     let create = Transaction::create(key("two"), value("x"));
     assert_eq!(store.check_room(&create).unwrap_err().limit(), Some(Limit::Disk));
     let refused = store.transact(create).await;
-    assert!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Full { .. }));
     let longer = Transaction::update(key("one"), created, value("some longer text"));
     assert!(store.check_room(&longer).is_err());
     store
         .check_room(&longer.clone().growing(Growth::UpTo(16)))
         .unwrap();
     let refused = store.transact(longer.clone()).await;
-    assert!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Full { .. }));
     let marked = store.transact(longer.growing(Growth::UpTo(16))).await.unwrap();
-    assert!(matches!(marked, Outcome::Committed { .. }), "{marked:?}");
+    assert_matches!(marked, Outcome::Committed { .. });
     let created = created.next();
     let shorter = put(&store, "one", "text").await;
     assert_eq!(shorter, created.next());
@@ -44,7 +45,7 @@ async fn a_nearly_full_disk_accepts_deletes_but_no_creates() {
         .transact(Transaction::delete(key("one"), shorter))
         .await
         .unwrap();
-    assert!(matches!(deleted, Outcome::Committed { .. }), "{deleted:?}");
+    assert_matches!(deleted, Outcome::Committed { .. });
     free.store(50 << 30, Ordering::Relaxed);
     run_housekeeping(&store).await;
     put(&store, "two", "x").await;
@@ -82,28 +83,25 @@ async fn at_the_object_limit_values_may_shrink_and_be_deleted() {
     let many = store
         .transact_many(vec![grows.clone(), grows.growing(Growth::UpTo(11))])
         .await;
-    assert!(matches!(
+    assert_matches!(
         many[..],
         [Err(StoreError::Full { .. }), Ok(Outcome::Committed { .. })]
-    ));
+    );
     // The reserve is a quarter of the limit: five bytes more.
     let report = |base, length| {
         let value = value(&"0".repeat(length));
         Transaction::update(key("one"), Revision(base), value).growing(Growth::UpTo(1000))
     };
     let used = store.transact(report(4, 16)).await.unwrap();
-    assert!(matches!(used, Outcome::Committed { .. }), "{used:?}");
+    assert_matches!(used, Outcome::Committed { .. });
     let Err(StoreError::Full { reason, .. }) = store.transact(report(5, 17)).await else {
         panic!("a report above the reserve");
     };
     assert!(reason.contains("its reserve is used up"), "{reason}");
     let marked = report(5, 17).growing(Growth::Deletion);
-    assert!(matches!(
-        store.transact(marked).await,
-        Ok(Outcome::Committed { .. })
-    ));
+    assert_matches!(store.transact(marked).await, Ok(Outcome::Committed { .. }));
     put(&store, "one", "0").await;
-    assert!(matches!(create().await, Ok(Outcome::Committed { .. })));
+    assert_matches!(create().await, Ok(Outcome::Committed { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,7 +128,7 @@ async fn a_start_measures_the_disk_and_keeps_a_window_below_the_minimum() {
     close(store).await;
     let store = with((1 << 30) - 1);
     let refused = store.transact(Transaction::create(key("two"), value("x"))).await;
-    assert!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Full { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,10 +143,10 @@ async fn a_start_on_a_full_disk_is_read_only_until_there_is_space() {
     close(store).await;
     free.store(1 << 20, Ordering::Relaxed);
     let store = with_free(&root, &clock, &free);
-    assert!(matches!(store.health(), Health::ReadOnly(_)));
+    assert_matches!(store.health(), Health::ReadOnly(_));
     assert!(store.get(&key("one")).await.unwrap().entry.is_some());
     let refused = store.transact(Transaction::delete(key("one"), Revision(2))).await;
-    assert!(matches!(refused, Err(StoreError::ReadOnly { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::ReadOnly { .. }));
     let dry_run = store.check_room(&Transaction::delete(key("one"), Revision(2)));
     assert_eq!(dry_run.unwrap_err().limit(), Some(Limit::Disk));
     free.store(50 << 30, Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! The check of values.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,10 +38,7 @@ async fn a_value_corrupted_on_disk_is_reported_and_served_from_memory_until_the_
 
     let (store, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
     assert_eq!(opened.corrupted, [key("one").to_string()]);
-    assert!(matches!(
-        store.get(&key("one")).await,
-        Err(StoreError::Corrupt { .. })
-    ));
+    assert_matches!(store.get(&key("one")).await, Err(StoreError::Corrupt { .. }));
     assert_eq!(text_of(&store, "two").await.unwrap(), "second");
     assert!(
         check_values(&store).await.corrupted.is_empty(),
@@ -95,22 +93,20 @@ async fn a_corrupted_block_is_reported_by_key_and_needs_a_backup_of_another_volu
             assert_eq!(found, Some(incompressible(number)), "{number}");
         }
         let refused = store.backup(&links, 0, &|_| ()).unwrap_err();
-        assert!(
-            matches!(refused, MaintenanceError::Open(OpenError::Corrupted { .. })),
+        assert_matches!(
+            refused,
+            MaintenanceError::Open(OpenError::Corrupted { .. }),
             "{refused}"
         );
         close(store).await;
         let refused = RocksStore::open(options(root.path(), &clock)).map(|_| ());
-        assert!(matches!(refused, Err(OpenError::Corrupted { .. })), "{refused:?}");
+        assert_matches!(refused, Err(OpenError::Corrupted { .. }));
         let verified = verify(&options(root.path(), &clock), &|_| {}).map(|_| ());
-        assert!(
-            matches!(verified, Err(MaintenanceError::Open(OpenError::Corrupted { .. }))),
-            "{verified:?}"
-        );
+        assert_matches!(verified, Err(MaintenanceError::Open(OpenError::Corrupted { .. })));
         // A backup of links shares the corrupted file.
         let target = options(&root.path().join("restored"), &clock);
         let refused = restore(&linked.path, &target, &|_, value| Ok(value), &|_| {}).unwrap_err();
-        assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
+        assert_matches!(refused, MaintenanceError::Corrupted { .. }, "{refused}");
         let restored = restore(&copies, &target, &|_, value| Ok(value), &|_| {}).unwrap();
         assert_eq!((restored.objects, restored.skipped.len()), (60, 0));
     }
@@ -134,7 +130,7 @@ async fn a_row_with_a_malformed_key_fails_the_check() {
         let checked = tokio::task::spawn_blocking(move || checking.check_values())
             .await
             .unwrap();
-        assert!(matches!(checked, Err(StoreError::Corrupt { .. })), "{checked:?}");
+        assert_matches!(checked, Err(StoreError::Corrupt { .. }));
         assert_eq!(store.metrics().value_check_failures.get(), 1);
         assert_eq!(store.metrics().values_checked_seconds.get(), 0);
         assert_eq!(store.compaction_revisions().watchable_from, Revision(1));
@@ -152,10 +148,7 @@ async fn one_check_runs_at_a_time_and_ends_when_the_disk_fills_up() {
     let checked = tokio::task::spawn_blocking(move || {
         let pause = |_| {
             let second = check::check(&parts, &|_| false);
-            assert!(
-                matches!(second, Err(StoreError::Unavailable { .. })),
-                "{second:?}"
-            );
+            assert_matches!(second, Err(StoreError::Unavailable { .. }));
             assert!(
                 parts.settings.folder.join("check").exists(),
                 "the files of the first are there"
@@ -166,7 +159,7 @@ async fn one_check_runs_at_a_time_and_ends_when_the_disk_fills_up() {
         check::check(&parts, &pause)
     });
     let checked = checked.await.unwrap();
-    assert!(matches!(checked, Err(StoreError::Full { .. })), "{checked:?}");
+    assert_matches!(checked, Err(StoreError::Full { .. }));
     assert!(!root.path().join("check").exists());
 }
 
@@ -218,17 +211,11 @@ async fn compaction_revisions_rise_above_a_corrupted_history_record() {
     );
     assert_eq!(store.compaction_revisions(), compaction_revisions(4, 4));
     let watched = store.watch(&KeyRange::all(), Revision(3)).await.map(|_| ());
-    assert!(
-        matches!(watched, Err(StoreError::Compacted { .. })),
-        "{watched:?}"
-    );
+    assert_matches!(watched, Err(StoreError::Compacted { .. }));
     let scanned = store
         .scan(&KeyRange::all(), At::Exactly(Revision(2)), Page::default())
         .await;
-    assert!(
-        matches!(scanned, Err(StoreError::Compacted { .. })),
-        "{scanned:?}"
-    );
+    assert_matches!(scanned, Err(StoreError::Compacted { .. }));
     assert!(check_values(&store).await.corrupted_history.is_empty());
     close(store).await;
     assert_eq!(
@@ -256,7 +243,7 @@ async fn compaction_revisions_rise_above_a_corrupted_block_of_history() {
     // The thirty-first change is at revision 32, and blocks hold a handful of changes.
     assert!((32..45).contains(&compaction_revision.0), "{compaction_revision}");
     let mut events = store.watch(&KeyRange::all(), compaction_revision).await.unwrap();
-    assert!(matches!(events.next().await, Some(Signal::Change(_))));
+    assert_matches!(events.next().await, Some(Signal::Change(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! Corruption found by a start: refused if it is structural, else set apart.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -93,7 +94,7 @@ async fn a_corrupted_value_can_be_removed_and_stays_corrupted_in_the_past() {
     let everything = KeyRange::all();
     let again = put(&store, "two", "again").await;
     let refused = store.remove_corrupted(&key("two"), Removable::Corrupted).await;
-    assert!(matches!(refused, Err(StoreError::NotCorrupted)), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::NotCorrupted));
     let removed = store
         .remove_corrupted(&key("one"), Removable::Corrupted)
         .await
@@ -421,12 +422,9 @@ async fn check_nothing_opens(store: &RocksStore) {
     let scan = store.scan(&all, At::Latest, apart).await.unwrap();
     assert_eq!((scan.entries.len(), scan.corrupted.len()), (0, 3));
     let update = Transaction::update(key("three"), Revision(4), value("other"));
-    assert!(matches!(
-        store.transact(update).await,
-        Err(StoreError::Sealed { .. })
-    ));
+    assert_matches!(store.transact(update).await, Err(StoreError::Sealed { .. }));
     let mut events = store.watch(&all, Revision(2)).await.unwrap();
-    assert!(matches!(events.next().await, Some(Signal::Compacted(_))));
+    assert_matches!(events.next().await, Some(Signal::Compacted(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -494,11 +492,11 @@ async fn a_corrupted_sealed_value_is_set_apart_and_a_missing_key_is_no_corruptio
     assert_eq!(get(&store, "three").await, "third");
     assert_eq!((get(&store, "two").await, store.unopened()), (not_for_it, 1));
     let refused = store.remove_corrupted(&key("two"), Removable::Corrupted).await;
-    assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Sealed { .. }));
     let removed = store
         .remove_corrupted(&key("two"), Removable::CorruptedOrSealed)
         .await;
-    assert!(matches!(removed, Ok(Outcome::Committed { .. })), "{removed:?}");
+    assert_matches!(removed, Ok(Outcome::Committed { .. }));
     close(store).await;
 
     vault.0.store(false, Ordering::Relaxed);
@@ -508,8 +506,9 @@ async fn a_corrupted_sealed_value_is_set_apart_and_a_missing_key_is_no_corruptio
         (&[key("one").to_string()][..], true)
     );
     let refused = recover(&options(), true, &|_| {}).unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::Open(OpenError::Sealed { .. })),
+    assert_matches!(
+        refused,
+        MaintenanceError::Open(OpenError::Sealed { .. }),
         "{refused}"
     );
     vault.0.store(true, Ordering::Relaxed);

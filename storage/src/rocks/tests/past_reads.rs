@@ -1,5 +1,7 @@
 //! Reads of past states and of history.
 
+use std::assert_matches;
+
 use tempfile::TempDir;
 
 use super::fixture::{TestClock, open, put, run_housekeeping, value};
@@ -28,11 +30,11 @@ async fn a_past_read_whose_history_is_dropped_is_compacted_not_corrupted() {
             &Page::default(),
         )
     };
-    assert!(matches!(read(), Ok(read::Attempt::Done(_))));
+    assert_matches!(read(), Ok(read::Attempt::Done(_)));
     store.compact(Revision(9)).await.unwrap();
     engine.drop_history_files(Revision(10)).unwrap();
     let late = read();
-    assert!(matches!(late, Ok(read::Attempt::Compacted)), "{late:?}");
+    assert_matches!(late, Ok(read::Attempt::Compacted));
     assert_eq!(store.metrics().checksum_failures.get(), 0);
 }
 
@@ -120,7 +122,7 @@ async fn past_reads_are_limited_and_reads_of_the_newest_state_are_not() {
         assert_eq!(read(at).await.unwrap().entries.len(), 1);
     }
     let refused = read(At::Exactly(at)).await.map(|_| ());
-    assert!(matches!(refused, Err(StoreError::Busy { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Busy { .. }));
     drop(permits);
     assert_eq!(read(At::Exactly(at)).await.unwrap().entries.len(), 1);
     assert!(store.parts.past_reads.is_idle());
@@ -159,10 +161,7 @@ async fn reads_of_history_are_bounded_by_size_in_memory() {
         .scan(&KeyRange::all(), At::Exactly(at), Page::default())
         .await
         .map(|_| ());
-    assert!(
-        matches!(refused, Err(StoreError::Compacted { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(StoreError::Compacted { .. }));
     let nearer = Revision(at.0 + 10);
     let scan = store
         .scan(&KeyRange::all(), At::Exactly(nearer), Page::default())

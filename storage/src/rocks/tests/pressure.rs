@@ -1,5 +1,6 @@
 //! Writes while compaction is behind.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -28,7 +29,7 @@ fn a_large_batch_waits_out_a_slowdown_and_is_refused_only_by_a_stop() {
         write(1 << 20).unwrap();
     }
     engine.set_options(&[("level0_stop_writes_trigger", "3")]);
-    assert!(matches!(write(1), Err(EngineError::Stalled)));
+    assert_matches!(write(1), Err(EngineError::Stalled));
 }
 
 /// Bytes that do not compress.

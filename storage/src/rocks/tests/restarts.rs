@@ -1,5 +1,6 @@
 //! Restarts, losses of power, and regressions of other stores by name.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -83,14 +84,14 @@ async fn etcd_17247_a_transaction_is_not_delivered_twice() {
     let store = open(&root, &clock);
     let transactions = ["a", "a", "b"].map(|name| Transaction::create(key(name), value("x")));
     let outcomes = store.transact_many(transactions.to_vec()).await;
-    assert!(matches!(
+    assert_matches!(
         outcomes[..],
         [
             Ok(Outcome::Committed { .. }),
             Ok(Outcome::Conflict { .. }),
             Ok(Outcome::Committed { .. })
         ]
-    ));
+    );
     let mut events = store.watch(&KeyRange::all(), Revision(2)).await.unwrap();
     for (revision, name) in [(2, "a"), (3, "b")] {
         let Some(Signal::Change(event)) = events.next().await else {
@@ -109,7 +110,7 @@ async fn a_second_open_is_refused() {
     let refused = RocksStore::open(options(root.path(), &clock))
         .map(|_| ())
         .unwrap_err();
-    assert!(matches!(refused, OpenError::Locked { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Locked { .. }, "{refused}");
     close(store).await;
     close(open(&root, &clock)).await;
 }
@@ -206,10 +207,7 @@ async fn a_refused_start_in_relaxed_mode_changes_no_log() {
     };
     let before = logs();
     let refused = RocksStore::open(relaxed(left.path(), &clock)).map(|_| ());
-    assert!(
-        matches!(refused, Err(OpenError::AcknowledgedLost { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(OpenError::AcknowledgedLost { .. }));
     assert!(logs() == before, "the start changed the log");
 }
 
@@ -244,10 +242,7 @@ async fn watches_that_resume_after_a_restart_need_no_disk() {
     let mut events = store.watch(&KeyRange::all(), Revision(2)).await.unwrap();
     for expected in 2..=30 {
         let next = events.next().await;
-        assert!(
-            matches!(&next, Some(Signal::Change(event)) if event.revision == Revision(expected)),
-            "{expected}"
-        );
+        assert_matches!(&next, Some(Signal::Change(event)) if event.revision == Revision(expected), "{expected}");
     }
     let replays = store.metrics().replays.get();
     assert!((1..10).contains(&replays), "{replays}");
@@ -260,6 +255,6 @@ async fn watches_that_resume_after_a_restart_need_no_disk() {
             None => tokio::task::yield_now().await,
         }
     };
-    assert!(matches!(first, Some(Signal::Change(event)) if event.revision == Revision(2)));
+    assert_matches!(first, Some(Signal::Change(event)) if event.revision == Revision(2));
     assert_eq!(store.metrics().replays.get(), replays + 1);
 }

@@ -1,5 +1,6 @@
 //! Compaction revisions, the window, and the removal of old history.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -38,10 +39,7 @@ async fn compaction_revisions_follow_the_window_and_survive_a_restart() {
     let refused = store
         .scan(&KeyRange::all(), At::Exactly(Revision(29)), Page::default())
         .await;
-    assert!(
-        matches!(refused, Err(StoreError::Compacted { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(StoreError::Compacted { .. }));
     close(store).await;
     let (_, opened) = RocksStore::open(options(root.path(), &clock)).unwrap();
     assert_eq!(
@@ -201,7 +199,7 @@ async fn compaction_passes_a_full_queue() {
     };
     let store = RocksStore::open(full).unwrap().0;
     let refused = store.transact(Transaction::create(key("two"), value("x"))).await;
-    assert!(matches!(refused, Err(StoreError::Busy { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Busy { .. }));
     assert_eq!(run_housekeeping(&store).await, compaction_revisions(19, 19));
     assert_eq!(store.metrics().compactions_skipped.get(), 0);
     store.parts.lifecycle.poison("injected");

@@ -1,5 +1,6 @@
 //! What happens when etcd is full, stands still, or compacts under a reader.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,7 +86,7 @@ async fn a_full_etcd_serves_reads_and_deletes() {
     let small = store
         .transact(Transaction::create(thing("small"), value("x")))
         .await;
-    assert!(matches!(small, Err(StoreError::Full { .. })), "{small:?}");
+    assert_matches!(small, Err(StoreError::Full { .. }));
     // A dry run learns of the alarm from the probes of the members.
     let dry_run = || store.check_room(&Transaction::create(thing("small"), value("x")));
     let limit_becomes = async |expected| {
@@ -161,10 +162,7 @@ async fn what_is_refused_since_etcd_is_full_did_not_happen() {
         }
         // An update that is refused leaves the object as it was.
         let update = Transaction::update(thing("shared"), first, value("second"));
-        assert!(matches!(
-            store.transact(update).await,
-            Err(StoreError::Full { .. })
-        ));
+        assert_matches!(store.transact(update).await, Err(StoreError::Full { .. }));
         first = store.get(&thing("shared")).await.unwrap().entry.unwrap().modified;
         commit(&store, Transaction::delete(thing("shared"), first)).await;
         if doubted > 0 {
@@ -196,16 +194,13 @@ async fn a_write_that_is_not_answered_has_an_unknown_outcome() {
     signal(&etcd, Kill::STOP);
     let write = Transaction::update(thing("one"), first, value("second"));
     let outcome = store.transact(write).await;
-    assert!(matches!(outcome, Err(StoreError::Unknown { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(StoreError::Unknown { .. }));
     eventually(|| matches!(store.health(), Health::Unreachable(_))).await;
     // Nothing is sent to a member that is known not to answer.
     let refused = store
         .transact(Transaction::create(thing("two"), value("x")))
         .await;
-    assert!(
-        matches!(refused, Err(StoreError::Unavailable { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(StoreError::Unavailable { .. }));
     signal(&etcd, Kill::CONT);
     eventually(|| store.health() == Health::Ready).await;
     let entry = store.get(&thing("one")).await.unwrap().entry.unwrap();
@@ -269,7 +264,7 @@ async fn a_lagging_watch_ends_when_its_events_are_compacted() {
             end => break end,
         }
     };
-    assert!(matches!(end, Some(Signal::Compacted(_))), "{end:?}");
+    assert_matches!(end, Some(Signal::Compacted(_)));
     assert!(seen < last);
     assert_eq!(events.next().await, None);
 }

@@ -1,5 +1,6 @@
 //! Members of etcd that answer a request for their status, and still do not work.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -143,10 +144,7 @@ async fn a_corrupt_etcd_rejects_every_write_with_the_cause() {
             store.check_room(&write).unwrap_err(),
             store.transact(write).await.unwrap_err(),
         ] {
-            assert!(
-                matches!(&error, StoreError::ReadOnly { reason, .. } if reason.contains("CORRUPT")),
-                "{error:?}"
-            );
+            assert_matches!(&error, StoreError::ReadOnly { reason, .. } if reason.contains("CORRUPT"));
         }
     }
     assert!(store.get(&thing("old")).await.unwrap().entry.is_some());

@@ -1,5 +1,6 @@
 //! A migrated store, whose revisions are not those of its etcd.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -55,17 +56,14 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
     for known in [Revision(3), LAST, old.created.previous()] {
         let scan = store.scan(&all, At::Exactly(known), Page::default()).await.err();
         for refused in [scan, store.watch(&all, known).await.err()] {
-            assert!(
-                matches!(refused, Some(StoreError::Compacted { requested, compaction_revision: at }) if (requested, at) == (known, compaction_revision)),
-                "{refused:?}"
-            );
+            assert_matches!(refused, Some(StoreError::Compacted { requested, compaction_revision: at }) if (requested, at) == (known, compaction_revision));
         }
         let stale = store.transact(Transaction::delete(key.clone(), known)).await;
         let (revision, current) = (start, Some(old.clone()));
         assert_eq!(stale.unwrap(), Outcome::Conflict { revision, current });
     }
     let future = store.scan(&all, At::Exactly(start.next()), Page::default()).await;
-    assert!(matches!(future, Err(StoreError::Future { current, .. }) if current == start));
+    assert_matches!(future, Err(StoreError::Future { current, .. }) if current == start);
 
     let mut events = store.watch(&all, start.next()).await.unwrap();
     let update = Transaction::update(key.clone(), old.modified, value("changed"));
@@ -94,7 +92,7 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
     assert_eq!((past.revision, past.entries), (start, vec![(key.clone(), old)]));
     let deleted = store.transact_many(vec![Transaction::delete(key, changed)]).await;
     let revision = changed.next();
-    assert!(matches!(deleted[..], [Ok(Outcome::Committed { revision: at })] if at == revision));
+    assert_matches!(deleted[..], [Ok(Outcome::Committed { revision: at })] if at == revision);
     store.compact(changed).await.unwrap();
     assert_eq!(store.compaction_revisions().watchable_from, revision);
     assert_eq!(
@@ -115,14 +113,14 @@ async fn a_copy_does_not_open_before_its_end_and_is_replaced_by_the_next() {
     let (early, _) = EtcdStore::open(options).await.unwrap();
     drop(copy(&etcd, &file).await);
     let refused = EtcdStore::open(etcd.options()).await;
-    assert!(matches!(refused, Err(EtcdOpenError::ImportUnfinished { .. })));
+    assert_matches!(refused, Err(EtcdOpenError::ImportUnfinished { .. }));
     copy(&etcd, &file).await.finish(origin).await.unwrap();
     assert_eq!(
         values(&etcd.store().await).await,
         [(thing("old"), value("moved"))]
     );
     early.current_revision().await.unwrap_err();
-    assert!(matches!(early.health(), Health::Failed(reason) if reason.contains("was migrated")));
+    assert_matches!(early.health(), Health::Failed(reason) if reason.contains("was migrated"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,10 +134,7 @@ async fn a_migration_expires_the_revisions_of_an_earlier_one_into_another_etcd()
         copy(&etcd, &file).await.finish(origin).await.unwrap();
         let store = etcd.store().await;
         let resumed = store.watch(&KeyRange::all(), known.next()).await.err();
-        assert!(
-            matches!(resumed, Some(StoreError::Compacted { .. })),
-            "{resumed:?}"
-        );
+        assert_matches!(resumed, Some(StoreError::Compacted { .. }));
         known = put(&store, "new", "x").await;
     }
 }

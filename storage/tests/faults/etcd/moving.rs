@@ -1,5 +1,6 @@
 //! Moving between the embedded engine and etcd, both ways.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -145,12 +146,9 @@ async fn objects_move_to_etcd_and_back() {
     assert!(store.compaction_revisions().listable_from > newest);
     assert_eq!(store.current_revision().await.unwrap().0, report.revision);
     let again = import(etcd.options(), &file).await;
-    assert!(
-        matches!(
-            again,
-            Err(EtcdTransferError::Open(EtcdOpenError::NotEmpty { .. }))
-        ),
-        "{again:?}"
+    assert_matches!(
+        again,
+        Err(EtcdTransferError::Open(EtcdOpenError::NotEmpty { .. }))
     );
 
     put(&store, "n1", "changed in etcd").await;
@@ -177,10 +175,7 @@ async fn an_import_expires_the_revisions_of_an_earlier_one_into_another_etcd() {
         let store = etcd.store().await;
         assert_eq!(store.origin(), None, "a migration must not take it for its own");
         let resumed = store.watch(&KeyRange::all(), known.next()).await.err();
-        assert!(
-            matches!(resumed, Some(StoreError::Compacted { .. })),
-            "{resumed:?}"
-        );
+        assert_matches!(resumed, Some(StoreError::Compacted { .. }));
         known = put(&store, "new", "x").await;
     }
 }
@@ -254,10 +249,7 @@ async fn a_corrupted_export_is_refused_before_anything_is_written() {
     std::fs::write(&file, bytes).unwrap();
     let other = EtcdProcess::start().await;
     let refused = import(other.options(), &file).await;
-    assert!(
-        matches!(refused, Err(EtcdTransferError::Export(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(EtcdTransferError::Export(_)));
     assert!(is_empty(&other));
 }
 
@@ -276,21 +268,18 @@ async fn a_prefix_with_an_unfinished_import_does_not_open_and_takes_another_impo
     import(changing, &file).await.unwrap_err();
     assert!(!is_empty(&etcd));
     let refused = EtcdStore::open(etcd.options()).await.err();
-    assert!(
-        matches!(refused, Some(EtcdOpenError::ImportUnfinished { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Some(EtcdOpenError::ImportUnfinished { .. }));
     let text = refused.unwrap().to_string();
     assert!(
         text.contains("repeat the import") && text.contains("etcdctl del"),
         "{text}"
     );
     server.current_revision().await.unwrap_err();
-    assert!(matches!(server.health(), Health::Failed(_)));
+    assert_matches!(server.health(), Health::Failed(_));
     let write = server
         .transact(Transaction::create(thing("late"), value("x")))
         .await;
-    assert!(matches!(write, Err(StoreError::Closed { .. })), "{write:?}");
+    assert_matches!(write, Err(StoreError::Closed { .. }));
 
     // Nothing is left of it after another import, which may be of another file.
     let (other, of_other) = export_of(root.path(), numbered(3)).await;
@@ -344,10 +333,7 @@ async fn an_import_that_another_one_overtakes_fails() {
         }
     };
     let overtaken = etcd::import(etcd.options(), &file, NOW_MS, &meanwhile).await;
-    assert!(
-        matches!(overtaken, Err(EtcdTransferError::Overtaken { .. })),
-        "{overtaken:?}"
-    );
+    assert_matches!(overtaken, Err(EtcdTransferError::Overtaken { .. }));
     assert_eq!(values(&etcd.store().await).await.len(), 5);
 }
 
@@ -366,10 +352,7 @@ async fn an_import_leaves_alone_what_was_written_while_it_checked_its_file() {
         }
     };
     let overtaken = etcd::import(etcd.options(), &file, NOW_MS, &first_write).await;
-    assert!(
-        matches!(overtaken, Err(EtcdTransferError::Overtaken { .. })),
-        "{overtaken:?}"
-    );
+    assert_matches!(overtaken, Err(EtcdTransferError::Overtaken { .. }));
     assert_eq!(
         values(&server).await,
         [(thing("live"), value("a value"))].to_vec()
@@ -386,10 +369,7 @@ async fn an_import_leaves_alone_what_was_written_while_it_checked_its_file() {
         }
     };
     let overtaken = etcd::import(elsewhere(), &file, NOW_MS, &second).await;
-    assert!(
-        matches!(overtaken, Err(EtcdTransferError::Overtaken { .. })),
-        "{overtaken:?}"
-    );
+    assert_matches!(overtaken, Err(EtcdTransferError::Overtaken { .. }));
     let (store, _) = EtcdStore::open(elsewhere()).await.unwrap();
     assert_eq!(values(&store).await.len(), 5);
 }
@@ -450,9 +430,6 @@ async fn a_value_that_is_too_large_for_etcd_is_named_before_anything_is_written(
     let objects = numbered(300).chain([("too-large".to_owned(), largest)]);
     let (file, etcd) = export_of(root.path(), objects).await;
     let refused = import(etcd.options(), &file).await;
-    assert!(
-        matches!(&refused, Err(EtcdTransferError::Value { key, .. }) if key.ends_with("/too-large")),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Err(EtcdTransferError::Value { key, .. }) if key.ends_with("/too-large"));
     assert!(is_empty(&etcd));
 }

@@ -1,5 +1,6 @@
 //! Values in etcd that are sealed.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ async fn etcd_holds_nothing_in_clear_and_a_key_is_replaced() {
     let first = tokio::time::timeout(Duration::from_mins(1), events.next())
         .await
         .unwrap();
-    assert!(matches!(first, Some(Signal::Compacted(_))), "{first:?}");
+    assert_matches!(first, Some(Signal::Compacted(_)));
     let found = store.get(&thing("one")).await.unwrap().entry.unwrap();
     assert_eq!(found.value, entry.value);
 }
@@ -79,13 +80,10 @@ async fn a_value_under_a_missing_key_is_never_absent() {
     put(&store, "two", "readable").await;
     let why = "no matching key was found for the provided AES transformer";
     let refused = store.get(&thing("one")).await.unwrap_err();
-    assert!(
-        matches!(&refused, StoreError::Sealed { reason, .. } if reason == why),
-        "{refused}"
-    );
+    assert_matches!(&refused, StoreError::Sealed { reason, .. } if reason == why, "{refused}");
     let all = KeyRange::all();
     let refused = store.scan(&all, At::Latest, Page::default()).await.unwrap_err();
-    assert!(matches!(refused, StoreError::Sealed { .. }), "{refused}");
+    assert_matches!(refused, StoreError::Sealed { .. }, "{refused}");
     let apart = Page {
         corrupted: Corrupted::SetApart,
         ..Page::default()
@@ -100,11 +98,11 @@ async fn a_value_under_a_missing_key_is_never_absent() {
     seal.replace(rules(&[("new", 2)]));
     let one = thing("one");
     let refused = store.remove_corrupted(&one, Removable::Corrupted).await;
-    assert!(matches!(refused, Err(StoreError::Sealed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Sealed { .. }));
     let removed = store
         .remove_corrupted(&one, Removable::CorruptedOrSealed)
         .await
         .unwrap();
-    assert!(matches!(removed, Outcome::Committed { .. }));
+    assert_matches!(removed, Outcome::Committed { .. });
     assert!(store.get(&thing("one")).await.unwrap().entry.is_none());
 }

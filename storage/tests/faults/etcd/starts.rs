@@ -1,5 +1,6 @@
 //! What a start refuses, with nothing written.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use drydock_storage::conformance::{commit, thing, value};
@@ -28,26 +29,20 @@ async fn a_prefix_of_somebody_else_is_refused() {
     assert!(is_untouched(&etcd, 1));
     etcd.etcdctl(&["put", "/registry/drydock/pods/a", "of somebody else"]);
     let error = refused(etcd.options()).await;
-    assert!(
-        matches!(&error, EtcdOpenError::Foreign { key, .. } if key.ends_with("/pods/a")),
-        "{error}"
-    );
+    assert_matches!(&error, EtcdOpenError::Foreign { key, .. } if key.ends_with("/pods/a"), "{error}");
     let other = |prefix: &str| EtcdOptions {
         prefix: prefix.to_owned(),
         ..etcd.options()
     };
     etcd.etcdctl(&["put", "/registry/mine", r#"{"product":"another"}"#]);
     let error = refused(other("/registry/mine")).await;
-    assert!(matches!(error, EtcdOpenError::OtherProduct { .. }), "{error}");
+    assert_matches!(error, EtcdOpenError::OtherProduct { .. }, "{error}");
     let newer = r#"{"product":"drydock","format":9,"store":"00000000-0000-0000-0000-000000000000"}"#;
     etcd.etcdctl(&["put", "/registry/newer", newer]);
     let error = refused(other("/registry/newer")).await;
-    assert!(
-        matches!(error, EtcdOpenError::NewerFormat { found: 9, .. }),
-        "{error}"
-    );
+    assert_matches!(error, EtcdOpenError::NewerFormat { found: 9, .. }, "{error}");
     let error = refused(other("registry")).await;
-    assert!(matches!(error, EtcdOpenError::Prefix { .. }), "{error}");
+    assert_matches!(error, EtcdOpenError::Prefix { .. }, "{error}");
     EtcdStore::open(other("/registry/free")).await.unwrap();
     assert!(is_untouched(&etcd, 4));
 }
@@ -63,13 +58,10 @@ async fn a_prefix_inside_of_that_of_another_store_is_refused() {
     commit(&etcd.store().await, Transaction::create(thing("one"), value("x"))).await;
     for prefix in ["/registry/drydock/b", "/registry/drydock/b/c"] {
         let error = refused(other(prefix)).await;
-        assert!(
-            matches!(&error, EtcdOpenError::Nested { outer, .. } if outer == "/registry/drydock"),
-            "{error}"
-        );
+        assert_matches!(&error, EtcdOpenError::Nested { outer, .. } if outer == "/registry/drydock", "{error}");
     }
     let error = refused(other("/registry")).await;
-    assert!(matches!(error, EtcdOpenError::Foreign { .. }), "{error}");
+    assert_matches!(error, EtcdOpenError::Foreign { .. }, "{error}");
     EtcdStore::open(other("/registry/drydock2")).await.unwrap();
     assert!(is_untouched(&etcd, 2));
 }
@@ -82,16 +74,13 @@ async fn two_clusters_behind_one_list_are_refused() {
         ..one.options()
     })
     .await;
-    assert!(
-        matches!(&error, EtcdOpenError::TwoClusters { first, second } if *first == one.endpoint() && *second == two.endpoint()),
-        "{error}"
-    );
+    assert_matches!(&error, EtcdOpenError::TwoClusters { first, second } if *first == one.endpoint() && *second == two.endpoint(), "{error}");
     let error = refused(EtcdOptions {
         endpoints: vec![one.endpoint(), two.endpoint().replace("http", "https")],
         ..one.options()
     })
     .await;
-    assert!(matches!(error, EtcdOpenError::Endpoint { .. }), "{error}");
+    assert_matches!(error, EtcdOpenError::Endpoint { .. }, "{error}");
     for endpoint in ["https://root:secret@127.0.0.1:1", "http://127.0.0.1:1/path"] {
         let error = refused(EtcdOptions {
             endpoints: vec![endpoint.to_owned()],
@@ -140,7 +129,7 @@ async fn a_member_that_is_down_does_not_hinder_a_start() {
 async fn an_etcd_that_accepts_only_small_requests_is_refused() {
     let etcd = EtcdProcess::start_with(&["--unsafe-no-fsync", "--max-request-bytes=1000000"]).await;
     let error = refused(etcd.options()).await;
-    assert!(matches!(error, EtcdOpenError::RequestLimit), "{error}");
+    assert_matches!(error, EtcdOpenError::RequestLimit, "{error}");
     assert!(is_untouched(&etcd, 1));
 }
 
@@ -148,22 +137,16 @@ async fn an_etcd_that_accepts_only_small_requests_is_refused() {
 async fn an_etcd_that_accepts_only_few_operations_is_refused() {
     let etcd = EtcdProcess::start_with(&["--unsafe-no-fsync", "--max-txn-ops=1"]).await;
     let error = refused(etcd.options()).await;
-    assert!(
-        matches!(error, EtcdOpenError::OperationLimit { needed: 2 }),
-        "{error}"
-    );
+    assert_matches!(error, EtcdOpenError::OperationLimit { needed: 2 }, "{error}");
     assert!(error.to_string().contains("--max-txn-ops=2"), "{error}");
     let etcd = EtcdProcess::start_with(&["--unsafe-no-fsync", "--max-txn-ops=127"]).await;
     etcd.store().await;
     let import = etcd::import(etcd.options(), std::path::Path::new("none"), 0, &|_, _, _| {}).await;
-    assert!(
-        matches!(
-            import,
-            Err(EtcdTransferError::Open(EtcdOpenError::OperationLimit {
-                needed: 128
-            }))
-        ),
-        "{import:?}"
+    assert_matches!(
+        import,
+        Err(EtcdTransferError::Open(EtcdOpenError::OperationLimit {
+            needed: 128
+        }))
     );
     assert!(is_untouched(&etcd, 1));
 }
@@ -183,11 +166,7 @@ async fn reads_notice_a_prefix_that_was_wiped_or_taken_over() {
             etcd.etcdctl(&["put", "/registry/drydock", r#"{"product":"drydock","format":9}"#]);
         }
         reader.current_revision().await.unwrap_err();
-        assert!(
-            matches!(reader.health(), Health::Failed(_)),
-            "{:?}",
-            reader.health()
-        );
+        assert_matches!(reader.health(), Health::Failed(_), "{:?}", reader.health());
         // The other one does nothing, and looks from time to time.
         let notices = async {
             while !matches!(writer.health(), Health::Failed(_)) {
@@ -215,8 +194,8 @@ async fn a_prefix_that_was_wiped_or_taken_over_is_not_written() {
         let write = store
             .transact(Transaction::create(thing("two"), value("x")))
             .await;
-        assert!(matches!(write, Err(StoreError::Closed { .. })), "{write:?}");
-        assert!(matches!(store.health(), Health::Failed(_)));
+        assert_matches!(write, Err(StoreError::Closed { .. }));
+        assert_matches!(store.health(), Health::Failed(_));
         let found = etcd.etcdctl(&["get", "--prefix", "--keys-only", "/registry/drydock"]);
         assert!(!found.contains("two"), "{found}");
     }

@@ -1,5 +1,6 @@
 //! TLS to etcd: certificates of both sides, and files that change.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use drydock_storage::conformance::{put, thing};
@@ -36,12 +37,9 @@ async fn both_sides_need_certificates() {
     };
     for tls in [anonymous, of_others] {
         let refused = EtcdStore::open(options(tls)).await.err();
-        assert!(
-            matches!(
-                refused,
-                Some(EtcdOpenError::Unreachable { .. } | EtcdOpenError::Files(_))
-            ),
-            "{refused:?}"
+        assert_matches!(
+            refused,
+            Some(EtcdOpenError::Unreachable { .. } | EtcdOpenError::Files(_))
         );
     }
     let half = EtcdTls {
@@ -49,10 +47,7 @@ async fn both_sides_need_certificates() {
         ..etcd.tls()
     };
     let refused = EtcdStore::open(options(half)).await.err();
-    assert!(
-        matches!(refused, Some(EtcdOpenError::HalfIdentity)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Some(EtcdOpenError::HalfIdentity));
 }
 
 /// The store connects with new files on its own, and its watches go on.
@@ -113,7 +108,7 @@ async fn a_role_needs_the_keys_that_are_documented_and_may_lack_those_around_the
     let written = put(&store, "one", "a value").await;
     let mut events = store.watch(&KeyRange::all(), written).await.unwrap();
     let first = tokio::time::timeout(PATIENCE, events.next()).await.unwrap();
-    assert!(matches!(first, Some(Signal::Change(_))), "{first:?}");
+    assert_matches!(first, Some(Signal::Change(_)));
     etcdctl("get compact_rev_key");
 }
 
@@ -150,5 +145,5 @@ async fn an_established_connection_serves_through_a_rotation_while_no_new_one_ca
     let written = put(&store, "one", "a value").await;
     let mut events = store.watch(&KeyRange::all(), written).await.unwrap();
     let first = tokio::time::timeout(PATIENCE, events.next()).await.unwrap();
-    assert!(matches!(first, Some(Signal::Change(_))), "{first:?}");
+    assert_matches!(first, Some(Signal::Change(_)));
 }

@@ -3,6 +3,7 @@
 
 mod brute_force;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -283,11 +284,9 @@ async fn the_engine_is_strictly_serializable_across_failures_and_reopenings() {
         let ends = watches.during(&store, clients).await;
         fail::remove(point);
         for end in &ends {
-            assert!(
-                matches!(
-                    end,
-                    Ok(()) | Err(StoreError::Unknown { .. } | StoreError::ReadOnly { .. })
-                ),
+            assert_matches!(
+                end,
+                Ok(()) | Err(StoreError::Unknown { .. } | StoreError::ReadOnly { .. }),
                 "{point}: {end:?}"
             );
         }
@@ -378,12 +377,9 @@ async fn etcd_is_strictly_serializable_across_kills() {
         };
         let ends = watches.during(store, work).await;
         for end in &ends {
-            assert!(
-                matches!(
-                    end,
-                    Ok(()) | Err(StoreError::Unknown { .. } | StoreError::Unavailable { .. })
-                ),
-                "{end:?}"
+            assert_matches!(
+                end,
+                Ok(()) | Err(StoreError::Unknown { .. } | StoreError::Unavailable { .. })
             );
         }
     }
@@ -423,12 +419,9 @@ async fn etcd_is_strictly_serializable_across_the_loss_of_any_member() {
             of_one.into_iter().chain(of_two).collect::<Vec<_>>()
         };
         for end in watches.during(one, work).await {
-            assert!(
-                matches!(
-                    end,
-                    Ok(()) | Err(StoreError::Unknown { .. } | StoreError::Unavailable { .. })
-                ),
-                "{end:?}"
+            assert_matches!(
+                end,
+                Ok(()) | Err(StoreError::Unknown { .. } | StoreError::Unavailable { .. })
             );
         }
         member.restart().await;

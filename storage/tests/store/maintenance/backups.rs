@@ -1,5 +1,6 @@
 //! Backups on the volume of the store, and their restore.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,10 +40,7 @@ async fn a_restored_backup_holds_everything_at_higher_revisions() {
         (new.current_revision().await.unwrap().0, most)
     );
     let resumed = new.watch(&KeyRange::all(), shown.next()).await.map(|_| ());
-    assert!(
-        matches!(resumed, Err(StoreError::Compacted { .. })),
-        "{resumed:?}"
-    );
+    assert_matches!(resumed, Err(StoreError::Compacted { .. }));
     let past = new
         .scan(&KeyRange::all(), At::Exactly(Revision(most)), Page::default())
         .await
@@ -110,8 +108,9 @@ async fn a_restore_into_a_store_is_refused() {
         &quiet,
     )
     .unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::Open(OpenError::NotEmpty { .. })),
+    assert_matches!(
+        refused,
+        MaintenanceError::Open(OpenError::NotEmpty { .. }),
         "{refused}"
     );
 }

@@ -1,5 +1,6 @@
 //! Export and import, and what they share with a restore.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -47,8 +48,9 @@ async fn a_restore_that_waited_for_the_lock_does_not_write_into_a_store() {
         std::fs::write(target.join("format"), b"of the first").unwrap();
         drop(lock);
         let refused = second.join().unwrap().unwrap_err();
-        assert!(
-            matches!(refused, MaintenanceError::Open(OpenError::NotEmpty { .. })),
+        assert_matches!(
+            refused,
+            MaintenanceError::Open(OpenError::NotEmpty { .. }),
             "{refused}"
         );
         assert!(!target.join("db").exists());
@@ -88,8 +90,9 @@ async fn each_restore_expires_the_revisions_of_the_one_before() {
         fill(from, &later, &quiet).unwrap();
         let restored = open(&later.path);
         let resumed = restored.watch(&KeyRange::all(), known.next()).await.err();
-        assert!(
-            matches!(resumed, Some(StoreError::Compacted { .. })),
+        assert_matches!(
+            resumed,
+            Some(StoreError::Compacted { .. }),
             "{later_ms}: {resumed:?}"
         );
         put(&restored, "first", "x").await;
@@ -129,7 +132,7 @@ async fn what_is_read_back_with_another_value_is_not_imported() {
         ..options(&target)
     };
     let refused = import(&path, &changing, &quiet).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Differs { .. }), "{refused}");
+    assert_matches!(refused, MaintenanceError::Differs { .. }, "{refused}");
     let opened = RocksStore::open(options(&target));
     assert!(opened.is_err(), "it does not open as a store");
 }
@@ -174,11 +177,9 @@ async fn an_export_of_a_newer_format_is_refused_with_both_numbers() {
     *bytes.get_mut(at).unwrap() = 3;
     std::fs::write(&path, bytes).unwrap();
     let refused = import(&path, &options(&root.path().join("new")), &quiet).unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            MaintenanceError::Export(ExportError::TooNew { found: 3, .. })
-        ),
+    assert_matches!(
+        refused,
+        MaintenanceError::Export(ExportError::TooNew { found: 3, .. }),
         "{refused}"
     );
     assert!(!root.path().join("new").exists());

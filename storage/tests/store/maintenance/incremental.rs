@@ -1,5 +1,6 @@
 //! Incremental backups.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ async fn incremental_backups_share_files_and_each_of_them_is_restored() {
     assert!(!first.path.exists() && second.path.exists() && third.path.exists());
     let another = filled(&root.path().join("another")).await;
     let refused = another.backup_incrementally(&folder, 2).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Foreign { .. }), "{refused}");
+    assert_matches!(refused, MaintenanceError::Foreign { .. }, "{refused}");
 }
 
 /// A batch may be in the files before its revision is published, which is the one in the manifest.
@@ -106,8 +107,9 @@ async fn no_incremental_backup_is_taken_of_a_nearly_full_disk() {
     .0;
     let folder = root.path().join("copies");
     let refused = store.backup_incrementally(&folder, 2).unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::Store(StoreError::Full { .. })),
+    assert_matches!(
+        refused,
+        MaintenanceError::Store(StoreError::Full { .. }),
         "{refused}"
     );
     assert!(!folder.exists());
@@ -126,13 +128,13 @@ async fn a_corrupted_incremental_backup_is_reported_and_not_restored() {
     std::fs::write(&table, &bytes).unwrap();
     let target = root.path().join("restored");
     let refused = restore(&folder, &options(&target), &|_, value| Ok(value), &quiet).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, MaintenanceError::Corrupted { .. }, "{refused}");
     assert!(!target.join("format").exists());
     // The next backup finds the changed file.
     std::fs::write(&table, whole.get(..whole.len() - 1).unwrap()).unwrap();
     put(&store, "late", "late").await;
     let refused = store.backup_incrementally(&folder, 0).unwrap_err();
-    assert!(matches!(refused, MaintenanceError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, MaintenanceError::Corrupted { .. }, "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

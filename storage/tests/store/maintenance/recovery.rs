@@ -1,5 +1,6 @@
 //! Verification, and recovery with loss.
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -79,8 +80,9 @@ async fn a_newer_store_is_not_recovered_as_corrupted() {
     assert_ne!(format, newer);
     std::fs::write(folder.join("format"), newer).unwrap();
     let refused = recover(&options(&folder), true, &quiet).unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::Open(OpenError::TooNew { .. })),
+    assert_matches!(
+        refused,
+        MaintenanceError::Open(OpenError::TooNew { .. }),
         "{refused}"
     );
 }
@@ -90,16 +92,14 @@ async fn a_whole_store_is_verified_and_not_recovered() {
     let root = TempDir::new().unwrap();
     let folder = root.path().join("store");
     let missing = verify(&options(&folder), &quiet).unwrap_err();
-    assert!(
-        matches!(missing, MaintenanceError::Open(OpenError::Missing { .. })),
+    assert_matches!(
+        missing,
+        MaintenanceError::Open(OpenError::Missing { .. }),
         "{missing}"
     );
     let store = filled(&folder).await;
     let held = verify(&options(&folder), &quiet).unwrap_err();
-    assert!(
-        matches!(held, MaintenanceError::Open(OpenError::Locked { .. })),
-        "{held}"
-    );
+    assert_matches!(held, MaintenanceError::Open(OpenError::Locked { .. }), "{held}");
     store.close(GRACE).await.unwrap();
     let report = verify(&options(&folder), &quiet).unwrap();
     assert_eq!((report.revision, report.acknowledged, report.objects), (6, 6, 2));
@@ -144,24 +144,19 @@ async fn loss_must_be_accepted() {
     let Err(refused) = RocksStore::open(options(&folder)) else {
         panic!("it opened without two acknowledged writes");
     };
-    assert!(
-        matches!(
-            refused,
-            OpenError::AcknowledgedLost {
-                recovered: Revision(4),
-                ..
-            }
-        ),
+    assert_matches!(
+        refused,
+        OpenError::AcknowledgedLost {
+            recovered: Revision(4),
+            ..
+        },
         "{refused}"
     );
     let text = refused.to_string();
     assert!(text.contains("storage recover --accept-loss"), "{text}");
     assert!(text.contains(".log of "), "{text}");
     let refused = recover(&options(&folder), false, &quiet).unwrap_err();
-    assert!(
-        matches!(refused, MaintenanceError::LossNotAccepted { .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, MaintenanceError::LossNotAccepted { .. }, "{refused}");
 
     let report = recover(&options(&folder), true, &quiet).unwrap();
     assert_eq!(
@@ -186,7 +181,7 @@ async fn a_store_without_its_mark_is_corrupted_and_recoverable() {
     let Err(refused) = RocksStore::open(options(&folder)) else {
         panic!("it opened without its mark");
     };
-    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Corrupted { .. }, "{refused}");
     let verified = verify(&options(&folder), &quiet).unwrap_err();
     assert_eq!(verified.to_string(), refused.to_string());
     let report = recover(&options(&folder), true, &quiet).unwrap();
@@ -203,7 +198,7 @@ async fn a_store_without_its_format_is_corrupted_and_recoverable() {
     let Err(refused) = RocksStore::open(options(&folder)) else {
         panic!("it opened without its format");
     };
-    assert!(matches!(refused, OpenError::Corrupted { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Corrupted { .. }, "{refused}");
     let verified = verify(&options(&folder), &quiet).unwrap_err();
     assert_eq!(verified.to_string(), refused.to_string());
     let report = recover(&options(&folder), true, &quiet).unwrap();

@@ -1,5 +1,6 @@
 //! The interceptors of `examples/` under the permissions of the guide, and the SDK's requester under its shipped role.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -211,10 +212,7 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
     let [first, second, invalid] =
         ["a.example.com", "example.com/b", "c"].map(|name| Requester::new(client.clone(), name));
     let pod = accounts.pod("shared", "running").await?;
-    assert!(matches!(
-        first.request(&Pod::default()).await,
-        Err(Error::Missing(_))
-    ));
+    assert_matches!(first.request(&Pod::default()).await, Err(Error::Missing(_)));
     assert_eq!(invalid.request(&pod).await.unwrap_err().code(), Some(422));
     first.request(&pod).await?;
     let request = second.request(&pod).await?;

@@ -1,5 +1,7 @@
 //! Tests when a review of all names replaces the review by name for an ordinary user.
 
+use std::assert_matches;
+
 use super::*;
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -126,7 +128,7 @@ async fn a_role_for_single_names_or_for_the_empty_name_covers_no_other() {
         assert_eq!(scene.calls_for("mine").await[0], 101);
         assert!(!scene.allows("theirs").await);
         let (verdict, _) = scene.reviews.access_of_proxied(&patch_of("others")).await;
-        assert!(matches!(verdict, Ok(AccessVerdict::Denied(_))));
+        assert_matches!(verdict, Ok(AccessVerdict::Denied(_)));
     }
 }
 

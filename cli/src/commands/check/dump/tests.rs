@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs;
 
 use serde_json::json;
@@ -173,18 +174,15 @@ fn a_limit_ends_the_reading_of_an_endless_input() {
         read(deep.as_bytes()),
         Err(DumpError::TooDeep(1, MAX_YAML_DEPTH))
     ));
-    assert!(matches!(
+    assert_matches!(
         Dump::default().read_stream(io::empty(), MAX_BYTES + 1),
         Err(DumpError::TooLarge)
-    ));
+    );
     let mut full = Dump {
         bytes: MAX_BYTES - 9,
         ..Dump::default()
     };
-    assert!(matches!(
-        full.read_stream(io::repeat(b' '), 0),
-        Err(DumpError::TooLarge)
-    ));
+    assert_matches!(full.read_stream(io::repeat(b' '), 0), Err(DumpError::TooLarge));
 }
 
 #[test]
@@ -339,7 +337,7 @@ async fn a_dump_is_judged_at_the_time_when_it_was_made() {
         .unwrap()
         .open(None, SameCluster::default(), Timestamp::MAX)
         .session;
-    assert!(matches!(session.discovery().await, Err(Error::NotInstalled)));
+    assert_matches!(session.discovery().await, Err(Error::NotInstalled));
     assert_eq!(
         session
             .cluster_time(&drydock_machinery::clock::SystemClock)

@@ -1,5 +1,7 @@
 //! Tests of `-o values` and `--values`.
 
+use std::assert_matches;
+
 use drydock_drain::surge::{MODE_ANNOTATION, WORKLOADS_ANNOTATION};
 use drydock_machinery::names::API_SERVICE;
 use tempfile::NamedTempFile;
@@ -104,10 +106,7 @@ async fn a_files_list_replaces_the_installed_one() {
         ("surge: [", "is invalid"),
     ] {
         let error = with_values(&installed(), text, |_| false).await.unwrap_err();
-        assert!(
-            matches!(&error, Error::Usage(why) if why.contains(cause)),
-            "{error}"
-        );
+        assert_matches!(&error, Error::Usage(why) if why.contains(cause), "{error}");
     }
 }
 
@@ -116,7 +115,7 @@ async fn an_unreadable_list_is_named_and_gives_no_file() {
     let leases: fn(&str) -> bool = |path| path.contains("/leases/");
     let forecast = installed().check(None, leases).await.unwrap();
     assert!(forecast.not_checked.to_string().contains("surge.workloads"));
-    assert!(matches!(values::render(&forecast), Err(Error::Forbidden(_))));
+    assert_matches!(values::render(&forecast), Err(Error::Forbidden(_)));
     let forecast = with_values(&installed(), "surge: {workloads: [shop/web]}", leases)
         .await
         .unwrap();

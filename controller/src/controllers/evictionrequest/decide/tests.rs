@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::super::blocked::Blocked;
 use super::super::budget::Budget;
 use super::super::interceptors::{InterceptorOrder, OrderError, TooManyInterceptors};
@@ -302,7 +304,7 @@ fn deadline_counts_from_the_later_of_activation_and_heartbeat() {
         });
         let decision = decided(&request, &present(), None);
         assert_eq!(decision.next, in_seconds(next), "{activated} {heartbeat:?}");
-        assert!(matches!(decision.step, Step::Wait | Step::RecordBlocked(_)));
+        assert_matches!(decision.step, Step::Wait | Step::RecordBlocked(_));
     }
 }
 
@@ -353,10 +355,7 @@ fn a_ready_pod_is_not_evicted_in_the_step_that_allows_its_cancellation_again() {
             ..completed
         };
         let step = decided(&request, &Target::Present(TargetPod { is_ready, ..pod() }), None).step;
-        assert!(
-            matches!(step, Step::Activate { index: 2, evict, .. } if evict == evicts),
-            "{step:?}"
-        );
+        assert_matches!(step, Step::Activate { index: 2, evict, .. } if evict == evicts);
     }
 }
 

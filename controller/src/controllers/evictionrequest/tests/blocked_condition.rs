@@ -1,5 +1,7 @@
 //! Tests which changes of PDBs, nodes and EvictionInterceptors queue a blocked EvictionRequest.
 
+use std::assert_matches;
+
 use super::*;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use k8s_openapi::api::core::v1::Node;
@@ -49,7 +51,7 @@ async fn budget_changes_that_may_unblock_queue_blocked_requests() {
     ] {
         let status = blocked("Budget");
         let scenario = Scenario::new(&status, vec![pod()], vec![budget("db", 0)], accepted());
-        assert!(matches!(scenario.reconcile().await, Outcome::Wait(Some(_))));
+        assert_matches!(scenario.reconcile().await, Outcome::Wait(Some(_)));
         assert_eq!(evictions(&scenario), 0);
         assert_eq!(
             wakes(&scenario, &change(old.clone(), new.clone())),

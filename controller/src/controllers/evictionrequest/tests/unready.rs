@@ -1,5 +1,7 @@
 //! Tests `--surge-unready-delay`: a surged pod is set unready before its eviction, but only if its PDB can spare the pod.
 
+use std::assert_matches;
+
 use drydock_drain::surge::DETACHED_KEY;
 use k8s_openapi::api::core::v1::Service;
 
@@ -145,7 +147,7 @@ impl Surge {
     async fn reconcile(&self, number: usize) -> Vec<&'static str> {
         let key = ("shop".to_owned(), format!("uid-{number}"));
         let outcome = self.controller.reconcile(key).await;
-        assert!(matches!(outcome, Outcome::Wait(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Wait(_));
         let received = std::mem::take(&mut *self.received.lock().unwrap());
         let writes = received
             .iter()

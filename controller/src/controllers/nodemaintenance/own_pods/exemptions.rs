@@ -244,6 +244,8 @@ fn nodes_with_waiting_pods(stores: &Stores, own_namespace: &str) -> HashSet<Stri
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use kube::runtime::watcher::Event;
     use serde_json::Value;
 
@@ -360,7 +362,7 @@ mod tests {
             );
             let (clients, _) = api_double(|_| (200, json!({"metadata": {}})));
             let outcome = reconcile(&stores, &clients.host, settings(&[], second)).await;
-            assert!(matches!(outcome, Outcome::Batch(Some(_), _)), "{outcome:?}");
+            assert_matches!(outcome, Outcome::Batch(Some(_), _));
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests of how the drain of a pod's node affects the bridge's answer to the pod's eviction.
 
+use std::assert_matches;
+
 use drydock_drain::node_drain::deadlines::caller_may_time_out;
 use drydock_drain::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 use drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
@@ -705,9 +707,6 @@ async fn the_attempts_of_a_drainer_are_one_line_and_a_dry_run_is_none() {
         }
         let lines = log.take();
         let fields = format!(r#"reason="{reason}" namespace="shop" pod="web" node="one" requester="alice""#);
-        assert!(
-            matches!(&lines[..], [line] if line.contains(&fields)),
-            "{lines:?}"
-        );
+        assert_matches!(&lines[..], [line] if line.contains(&fields));
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of how the bridge delays the eviction of a workload's last replica until other pods have left its node. The pod `web` is
 //! that replica, and shares its node with `web-2` of another workload.
 
+use std::assert_matches;
+
 use drydock_drain::nodes::AUTOSCALER_TAINT;
 
 use super::drains::{KARPENTER, all, at, cordoned, cordoned_by, node, replica, surging, tainted};
@@ -172,10 +174,7 @@ async fn the_controller_the_server_and_daemon_sets_wait_with_it() {
     let checked = bridge
         .last_checks
         .check(&bridge.context, Evictor::HandOver, &request, &pinned);
-    assert!(matches!(
-        checked.await.unwrap_err().cause,
-        EvictionBlocker::LeavesLast(_)
-    ));
+    assert_matches!(checked.await.unwrap_err().cause, EvictionBlocker::LeavesLast(_));
 
     stores.pods.delete("shop", "web-2");
     assert_eq!(others().await, ["agent_needed", "server_needed"]);

@@ -133,7 +133,9 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// Continues the call or creates the Job of a stored slot. After a restart, the pod may have to take its disruption again.
+    /// Continues the call or creates the Job of a stored slot, unless the pod's PDB has refused it a disruption.
+    ///
+    /// A stored slot can be refused too: after a restart, the controller asks the PDB again before it repeats the action.
     fn act_unless_refused(&mut self, member: &HookPod, effect: Effect) {
         match member.request.refusal.clone() {
             Some((reason, message)) => self.wait(member, reason, message, None),

@@ -9,6 +9,7 @@ mod changes;
 mod older;
 mod soft_spread;
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -453,10 +454,10 @@ fn after_the_turn_the_timer_stops_and_a_pod_returns_only_to_a_replica_set_that_w
         world.start_pods();
         let verdicts = world.reconcile(|| true);
         assert_eq!(completed(&verdicts), ["web-1"]);
-        assert!(matches!(
+        assert_matches!(
             verdicts["web-1"],
             WorkloadVerdict::Complete(SurgeResult::Surged, _)
-        ));
+        );
         (world.pods[0].stage, world.now) = (stage, 9999);
         change(&mut world);
         world.reconcile(|| true);
@@ -475,10 +476,10 @@ fn a_pdb_that_closes_during_a_surge_reattaches_the_pod() {
     assert!(!view.needs_node());
     let decision = decide(&view, |_| Err(NoSurgeReason::BudgetNeverAllows("web".to_owned())));
     assert_eq!(decision.reattach.len(), 1);
-    assert!(matches!(
+    assert_matches!(
         decision.verdicts["web-1"],
         WorkloadVerdict::Complete(SurgeResult::Budget, _)
-    ));
+    );
 }
 
 fn unschedulable(pod: &mut WorkloadPod) {

@@ -1,6 +1,8 @@
 //! Tests the plans of the workload interceptors, starting from the objects as a watch delivers them. Above all, a surge must not
 //! add a second pod that writes to a volume, and a StatefulSet must not lose its quorum.
 
+use std::assert_matches;
+
 use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
@@ -265,7 +267,7 @@ async fn the_hpa_of_keda_is_not_raised_and_a_stored_raise_is_undone() {
         json!({"metadata": {"annotations": {surge::RAISE_ANNOTATION: raise}}, "spec": {"minReplicas": 2}});
     merge(&mut scaled["horizontalpodautoscalers"]["hpa"], &raised);
     let writes = plan(&hpa::INTERCEPTOR, &cluster(web(true), &[&scaled]), &["old"]).writes;
-    assert!(matches!(&writes[..], [undo] if undo.turns.is_empty()));
+    assert_matches!(&writes[..], [undo] if undo.turns.is_empty());
 }
 
 /// The StatefulSet `db` with its three available pods.
@@ -352,10 +354,7 @@ async fn a_coordinator_is_evicted_at_once_unless_it_says_always() {
             let cluster = cluster(web(true), &[&workers, consent]);
             let plan = plan(&deployment::INTERCEPTOR, &cluster, &["old"]);
             let verdict = &plan.verdicts["old"];
-            assert!(
-                matches!(verdict, WorkloadVerdict::Complete(_, why) if why.contains("controls other pods")),
-                "{workers} {verdict:?}"
-            );
+            assert_matches!(verdict, WorkloadVerdict::Complete(_, why) if why.contains("controls other pods"), "{workers} {verdict:?}");
             assert!(plan.writes.is_empty(), "{workers}");
             let old = cluster.context.stores.pods.get("shop", "old").unwrap();
             assert_eq!(deployment::skip(&cluster, &old), Some(SurgeResult::Other));

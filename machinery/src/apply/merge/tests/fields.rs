@@ -1,5 +1,7 @@
 //! Applies of scalars, structs, atomic values and maps.
 
+use std::assert_matches;
+
 use serde_json::json;
 
 use super::*;
@@ -353,10 +355,10 @@ fn configurations_are_validated() {
     let core = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "n"}});
     assert_eq!(described(&core), "/n; /v1, Kind=ConfigMap");
     // What ownership does not check is checked by decoding.
-    assert!(matches!(
+    assert_matches!(
         object.try_apply("a", &spec(&json!({"priority": 1.5})), PLAIN),
         Err(ApplyError::Decode(_))
-    ));
+    );
     assert_eq!(object.live, None);
     object.apply(
         "a",

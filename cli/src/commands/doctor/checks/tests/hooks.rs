@@ -1,5 +1,7 @@
 //! Tests what `doctor` reports about an EvictionHook that fails while pods wait for it.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -33,7 +35,7 @@ fn a_failing_hook_is_named_once_with_its_longest_wait() {
         let found = crate::commands::doctor::checks::hooks::check(&facts);
         let is_expected =
             |one: &Finding| one.status == status && words.iter().all(|word| one.message.contains(word));
-        assert!(matches!(&found[..], [one] if is_expected(one)), "{found:?}");
+        assert_matches!(&found[..], [one] if is_expected(one));
     }
 }
 

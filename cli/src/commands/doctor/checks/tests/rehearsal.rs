@@ -1,5 +1,7 @@
 //! Tests how `doctor` turns the responses to its dry runs of a surge into findings.
 
+use std::assert_matches;
+
 use super::bridge::{last_line, protected};
 use super::*;
 use crate::commands::doctor::checks::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
@@ -90,7 +92,7 @@ fn a_webhook_denies_with_any_code() {
         let status =
             json!({"code": code, "message": "admission webhook \"w.example.com\" denied the request: no"});
         let outcome = rejected("shop", SurgeWrite::Detach, status).outcome;
-        assert!(matches!(outcome, DryRunOutcome::Denied(_)), "{code}");
+        assert_matches!(outcome, DryRunOutcome::Denied(_), "{code}");
     }
 }
 

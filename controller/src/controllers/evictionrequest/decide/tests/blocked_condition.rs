@@ -1,6 +1,8 @@
 //! Tests the condition `Blocked` of an EvictionRequest: before its first interceptor, while one is active, and after the
 //! eviction.
 
+use std::assert_matches;
+
 use super::*;
 
 fn blocked_reason(step: &Step) -> Option<Reason> {
@@ -47,7 +49,7 @@ fn an_unreadable_annotation_holds_the_pod_for_one_heartbeat_deadline() {
         );
     }
     let expired = ordered(&since(1200), &misspelled);
-    assert!(matches!(expired.step, Step::Initialize { .. }));
+    assert_matches!(expired.step, Step::Initialize { .. });
     assert_eq!(expired.warnings, [RequestWarning::FaultyDeclarations(faults)]);
     assert_eq!(ordered(&since(1), &order()).step, expired.step);
     assert!(finishes(

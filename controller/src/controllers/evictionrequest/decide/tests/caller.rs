@@ -1,5 +1,7 @@
 //! Tests the steps that wait for a retry by the *caller*: the program whose eviction call the bridge (our webhook) has rejected.
 
+use std::assert_matches;
+
 use super::super::super::snapshot::CallerDependency;
 use super::*;
 
@@ -35,8 +37,5 @@ fn a_silent_interceptor_is_recorded_as_failed_before_it_is_skipped() {
     };
     check(&silent, &present(), &record, None);
     let skipped = decided(&after_failure(silent), &present(), None).step;
-    assert!(
-        matches!(skipped, Step::Activate { evict: false, .. }),
-        "{skipped:?}"
-    );
+    assert_matches!(skipped, Step::Activate { evict: false, .. });
 }

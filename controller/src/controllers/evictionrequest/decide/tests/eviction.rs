@@ -1,5 +1,7 @@
 //! Tests *imperative eviction*, the last interceptor: when it calls the eviction API, and what blocks the eviction meanwhile.
 
+use std::assert_matches;
+
 use super::*;
 
 /// A request whose imperative eviction is active, and has made no attempt yet.
@@ -81,7 +83,7 @@ fn a_refusal_by_an_unobserved_pdb_is_renewed_without_the_broker() {
 #[test]
 fn deleted_and_exempt_pods_are_never_evicted() {
     let step = decided(&active(), &Target::Present(deleted(&[])), None).step;
-    assert!(matches!(step, Step::RecordBlocked(_)), "{step:?}");
+    assert_matches!(step, Step::RecordBlocked(_));
     for exemption in [
         EvictionExemption::DaemonSetPod,
         EvictionExemption::TolerantDaemonSetPod,

@@ -1,6 +1,8 @@
 //! Tests how long a Deployment's last replica waits for a replacement that lacks a node or quota. If the drainer may time out and
 //! no capacity is coming, the wait is normally cut short.
 
+use std::assert_matches;
+
 use super::*;
 
 /// The second at which each pod is evicted, if a drainer that may time out requests all evictions at once. `new_pod` is applied
@@ -29,7 +31,7 @@ fn a_last_replica_waits_a_minute_for_a_node_or_quota() {
     };
     assert_eq!(departures(1, in_rollout, unschedulable), [60]);
     let several = departures(3, |_| {}, unschedulable);
-    assert!(matches!(several[..], [30, 30, 90..=95]), "{several:?}");
+    assert_matches!(several[..], [30, 30, 90..=95]);
     let paced = departures(2, |world| world.deployment.max_surge = 0, unschedulable);
     assert_eq!(paced, [0, 60]);
 }
@@ -80,8 +82,5 @@ fn the_pod_says_when_it_stops_waiting() {
     world.evict_at(0);
     world.pending(unschedulable);
     let verdict = &world.reconcile(|| true)["web-1"];
-    assert!(
-        matches!(verdict, WorkloadVerdict::Wait(_, message) if message.contains("until 1970-01-01T00:01:00Z")),
-        "{verdict:?}"
-    );
+    assert_matches!(verdict, WorkloadVerdict::Wait(_, message) if message.contains("until 1970-01-01T00:01:00Z"));
 }

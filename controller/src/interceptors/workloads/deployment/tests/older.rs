@@ -1,5 +1,7 @@
 //! Tests surges during which another replica, older than the surge, becomes unready.
 
+use std::assert_matches;
+
 use super::super::surplus::surplus;
 use super::*;
 
@@ -37,10 +39,10 @@ fn the_original_leaves_detached_whatever_the_age_of_the_replica_and_the_pdb() {
         world.budget_allows = budget_allows;
         assert_eq!(world.evict_at(now + 29), 0);
         world.now += 1;
-        assert!(matches!(
+        assert_matches!(
             world.reconcile(|| true)["web-1"],
             WorkloadVerdict::Complete(SurgeResult::Surged, _)
-        ));
+        );
         world.sync_replica_sets();
         assert_eq!(names(&world), "web-1 web-2 web-3 web-5");
     }
@@ -58,10 +60,7 @@ fn one_that_its_hook_has_made_unready_is_awaited_no_longer() {
             decide(&view, |_| Ok(SurgeMethod::Surge)).verdicts["web-1"].clone()
         });
         assert!(format!("{early:?}").contains("older replica web-3"), "{early:?}");
-        assert!(
-            matches!(late, WorkloadVerdict::Complete(SurgeResult::Surged, _)),
-            "{late:?}"
-        );
+        assert_matches!(late, WorkloadVerdict::Complete(SurgeResult::Surged, _));
     }
 }
 
