@@ -17,14 +17,16 @@ use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::self_test::NAMESPACE_FLAG;
-use drydock_drain::surge::{SurgeMode, WorkloadList};
+use drydock_drain::surge::{SurgeMode, WORKLOADS_ANNOTATION, WorkloadList};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{child_spec, max_unavailable};
 use futures_util::FutureExt as _;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::ResourceExt;
 use kube::api::ListParams;
+use serde_json::Value;
 
 use self::dump::Dump;
 use self::dump::unapplied::Unapplied;
@@ -37,6 +39,7 @@ use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
 use crate::components::DEFAULT_NAMESPACE;
 use crate::connection::ConnectionFlags;
+use crate::controller::CONTROLLER;
 use crate::error::Error;
 use crate::output::{print, print_with_verdict};
 use crate::terminal::{Colour, Terminal, note, printable};
@@ -183,10 +186,11 @@ async fn of_dump(
         forecast.not_checked.explain(subject, why);
     }
     forecast.absent_kinds = Some(dump.absent_kinds);
-    // A dump without APIServices does not show that Drydock is absent, so the installation may have entries.
+    // A dump without APIServices or Leases does not show that Drydock is absent, so the installation may have entries.
     if forecast.installation == InstallationState::NotInstalled
         && !has_own_list
-        && dump.session.all::<APIService>(None).await?.is_empty()
+        && (dump.session.all::<APIService>(None).await?.is_empty()
+            || dump.session.count::<Lease>().await? == Some(0))
     {
         forecast.values.listed = None;
     }
@@ -432,10 +436,12 @@ async fn read_facts(
         )),
     )?;
     add_workloads(&mut facts);
-    read.set_surge_workloads(match installation {
-        InstallationState::NotInstalled => Box::pin(leftover_list(session)).await,
-        _ => None,
-    });
+    if installation != InstallationState::NotInstalled {
+        read.set_surge_workloads(None);
+    } else if let Some(leftover) = Box::pin(leftover_list(session)).await {
+        // An unknown list is not named as unread: without Drydock, only `-o values` depends on it, and then fails.
+        read.set_surge_workloads(Some(leftover));
+    }
     facts.surge_workloads = read.surge_workloads().unwrap_or_default();
     // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
     facts.budgets.retain(|one| !is_placeholder(&one.metadata));
@@ -446,12 +452,24 @@ async fn read_facts(
     Ok((facts, installation, bridge))
 }
 
-/// The list of a Helm release whose `APIServices` were deleted in an emergency; empty if there is no such release.
+/// The list of a Helm release whose `APIServices` were deleted in an emergency. Empty if there is known to be no such release,
+/// and `None` if that is unknown.
 async fn leftover_list(session: &Session) -> Option<WorkloadList> {
-    match installation::lease(session, DEFAULT_NAMESPACE).await {
-        Ok(Some(lease)) => WorkloadList::published(&lease.metadata),
-        _ => Some(WorkloadList::default()),
+    let named = ListParams::default().fields(&format!("metadata.name={CONTROLLER}"));
+    let (usual, all) = tokio::join!(
+        Box::pin(installation::lease(session, DEFAULT_NAMESPACE)),
+        Box::pin(session.list_as::<Lease, Value>(None, &named)),
+    );
+    if let Some(lease) = usual.ok()? {
+        return WorkloadList::published(&lease.metadata);
     }
+    // A Lease in another namespace may be that of a release, or a tenant's. So its entries are neither adopted nor dropped.
+    let has_entries = |lease: &Value| {
+        let annotations = lease.pointer("/metadata/annotations");
+        let list = annotations.and_then(|all| all.get(WORKLOADS_ANNOTATION)?.as_str());
+        list.is_some_and(|list| !list.is_empty())
+    };
+    (!all.ok()?.iter().any(has_entries)).then(WorkloadList::default)
 }
 
 /// Fails if the namespace is not known to exist, so that a typo is not reported as safe. For a user who may not read Namespaces,

@@ -9,7 +9,7 @@ use drydock_drain::surge::{SurgeMode, WorkloadList};
 use drydock_machinery::codec::yaml;
 use serde_json::Value;
 
-use super::forecast::Forecast;
+use super::forecast::{Forecast, InstallationState};
 use crate::args::CheckFlags;
 use crate::components::DEFAULT_NAMESPACE;
 use crate::error::Error;
@@ -97,6 +97,9 @@ pub(super) fn render(forecast: &Forecast) -> Result<String, Error> {
         return Err(match forecast.absent_kinds {
             Some(_) => Error::IncompleteDump(format!("{why} dump leases and apiservices too.")),
             None if forecast.manifests.is_some() => Error::Usage(format!("{why} check the cluster")),
+            None if forecast.installation == InstallationState::NotInstalled => Error::Forbidden(format!(
+                "{why} make sure that you may list Leases, and that an earlier release has left no Lease drydock-controller"
+            )),
             None => Error::Forbidden(format!(
                 "{why} make sure that Drydock runs, and that you may get its Lease drydock-controller"
             )),

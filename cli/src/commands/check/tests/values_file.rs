@@ -126,11 +126,35 @@ async fn an_unreadable_list_is_named_and_gives_no_file() {
 }
 
 #[tokio::test]
+async fn without_drydock_a_file_needs_proof_of_what_a_release_has_left() {
+    let (mut usual, mut elsewhere, mut moved) = (three_nodes(), three_nodes(), lease());
+    usual.0[LEASE] = lease();
+    moved["metadata"]["namespace"] = json!("ops");
+    elsewhere.add("leases", moved);
+    let nothing: fn(&str) -> bool = |_| false;
+    let get: fn(&str) -> bool = |path| path == LEASE;
+    let list: fn(&str) -> bool = |path| path.ends_with("/leases");
+    for (objects, is_forbidden, expected) in [
+        (&usual, list, Some(INSTALLED.len())),
+        (&usual, get, None),
+        (&elsewhere, nothing, None),
+        (&three_nodes(), list, None),
+        (&three_nodes(), nothing, Some(0)),
+    ] {
+        let forecast = objects.check(None, is_forbidden).await.unwrap();
+        assert_eq!(forecast.values.listed.map(|list| list.entries().len()), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_dump_gives_a_file_only_if_it_shows_what_is_installed() {
     let service = |name: &str| json!({"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": name}});
+    let mut of_node = lease();
+    of_node["metadata"] = json!({"name": "node-a", "namespace": "kube-node-lease"});
     for (added, expected) in [
         (vec![service(API_SERVICE), lease()], Some(INSTALLED.len())),
-        (vec![service("v1.apps")], Some(0)),
+        (vec![service("v1.apps"), of_node], Some(0)),
+        (vec![service("v1.apps")], None),
         (vec![service(API_SERVICE)], None),
         (vec![], None),
     ] {
