@@ -24,6 +24,16 @@ use crate::output::{abridged, list, print_as_or};
 use crate::selectors;
 use crate::terminal::{note, printable};
 
+/// What the arguments or the selector stand for.
+#[derive(Default)]
+struct Targets {
+    found: Vec<NodeMaintenance>,
+    /// The nodes that were named or selected.
+    nodes: Vec<Node>,
+    /// Why `found` is incomplete.
+    failure: Option<Error>,
+}
+
 /// Moves maintenances to the stage Complete or, for [`DrainGoal::Gone`], deletes them, which completes them too.
 pub(super) async fn run(
     session: &Session,
@@ -31,13 +41,13 @@ pub(super) async fn run(
     goal: DrainGoal,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
-    let mut nodes = Vec::new();
-    let (mut found, mut failure) = match &flags.selector {
-        Some(selector) => match selected(session, selector, &mut nodes).await {
-            Ok(found) => (found, None),
-            Err(error) => (Vec::new(), Some(error)),
-        },
-        None => named(session, &flags.names, &mut nodes).await,
+    let Targets {
+        mut found,
+        nodes,
+        mut failure,
+    } = match &flags.selector {
+        Some(selector) => selected(session, selector).await?,
+        None => named(session, &flags.names).await,
     };
     if let Some(drains) = Box::pin(unaffected_drains(session, &found, nodes, clock)).await {
         // Leave the maintenances that have ended: they are only the records of earlier drains.
@@ -132,13 +142,9 @@ async fn unaffected_drains(
 }
 
 /// The maintenances that the arguments name, directly or by their nodes. At the first error, returns that error and the
-/// maintenances that earlier arguments name directly. Adds the named nodes to `nodes`.
-async fn named(
-    session: &Session,
-    words: &[String],
-    nodes: &mut Vec<Node>,
-) -> (Vec<NodeMaintenance>, Option<Error>) {
-    let mut found = Vec::<NodeMaintenance>::new();
+/// maintenances that earlier arguments name directly.
+async fn named(session: &Session, words: &[String]) -> Targets {
+    let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::<Node>::new());
     let all = async {
         for one in each(words, |word| Box::pin(look_up(session, word))).await {
             let (maintenance, node) = one?;
@@ -146,14 +152,18 @@ async fn named(
             nodes.extend(node);
         }
         if !nodes.is_empty() {
-            found.extend(of_nodes(session, nodes).await?);
+            found.extend(of_nodes(session, &nodes).await?);
         }
         Ok(())
     };
-    let error = all.await.err();
+    let failure = all.await.err();
     let mut seen = BTreeSet::new();
     found.retain(|one| seen.insert(one.uid()));
-    (found, error)
+    Targets {
+        found,
+        nodes,
+        failure,
+    }
 }
 
 /// Looks up an argument as the name of a maintenance, or else of a node.
@@ -191,20 +201,27 @@ pub(super) async fn explain_deleted_node(session: &Session, node: &str, error: E
 }
 
 /// The active maintenances that have exactly this selector, even if the selector matches no node. If there is no such
-/// maintenance, returns the maintenances of the matching nodes, and stores those nodes in `nodes`.
-async fn selected(
-    session: &Session,
-    text: &str,
-    nodes: &mut Vec<Node>,
-) -> Result<Vec<NodeMaintenance>, Error> {
+/// maintenance, returns the maintenances of the matching nodes.
+async fn selected(session: &Session, text: &str) -> Result<Targets, Error> {
     let selector = Some(selectors::nodes_by_labels(text)?);
     let mut same = session.all::<NodeMaintenance>(None).await?;
     same.retain(|one| is_active(one) && one.spec.node_selector == selector);
     if !same.is_empty() {
-        return Ok(same);
+        return Ok(Targets {
+            found: same,
+            ..Targets::default()
+        });
     }
-    *nodes = read::list_nodes(session, &ListParams::default().labels(text)).await?;
-    of_nodes(session, nodes).await
+    let nodes = read::list_nodes(session, &ListParams::default().labels(text)).await?;
+    let (found, failure) = match of_nodes(session, &nodes).await {
+        Ok(found) => (found, None),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    Ok(Targets {
+        found,
+        nodes,
+        failure,
+    })
 }
 
 /// The active maintenances of the nodes. If none is active, returns the maintenances that have ended, so that a repeated
@@ -304,17 +321,13 @@ mod tests {
             }
         });
         let began = tokio::time::Instant::now();
-        let (found, error) = named(
-            &session,
-            &["b", "a", "nm/typo", "c"].map(str::to_owned),
-            &mut Vec::new(),
-        )
-        .await;
+        let Targets { found, failure, .. } =
+            named(&session, &["b", "a", "nm/typo", "c"].map(str::to_owned)).await;
         assert_eq!(
             found.iter().map(NodeMaintenance::name_any).collect::<Vec<_>>(),
             ["b", "a"]
         );
-        assert!(error.unwrap().is_not_found());
+        assert!(failure.unwrap().is_not_found());
         assert_eq!(began.elapsed().as_secs(), 1);
     }
 }

@@ -212,12 +212,7 @@ fn of_manifests(
     }
     let (mut facts, manifests) = manifests::apply(unapplied, namespace.unwrap_or("default"))?;
     let (mode, surges_rollouts, deadline) = CHART_DEFAULTS;
-    let chosen = flags
-        .values
-        .as_deref()
-        .map(values::read)
-        .transpose()?
-        .unwrap_or_default();
+    let chosen = values::chosen(flags)?;
     facts.surge = chosen.mode.unwrap_or(mode);
     facts.surges_rollouts = chosen.argo_rollouts.unwrap_or(surges_rollouts);
     let mut excluded_namespaces = BTreeSet::from_iter(chosen.unbridged_namespaces);
@@ -270,12 +265,7 @@ async fn scope<'a>(
         },
         pods: None,
         is_saved_gradually: false,
-        surge_workloads: flags
-            .values
-            .as_deref()
-            .map(values::read)
-            .transpose()?
-            .and_then(|one| one.workloads),
+        surge_workloads: values::chosen(flags)?.workloads,
         values_command: session.for_same_cluster(&values::command(namespace, flags)),
     })
 }

@@ -25,6 +25,12 @@ pub(super) struct ChosenValues {
     pub(super) unbridged_namespaces: Vec<String>,
 }
 
+/// The values of `--values`. Without that flag, nothing is set.
+pub(super) fn chosen(flags: &CheckFlags) -> Result<ChosenValues, Error> {
+    let values = flags.values.as_deref().map(read).transpose()?;
+    Ok(values.unwrap_or_default())
+}
+
 pub(super) fn read(path: &Path) -> Result<ChosenValues, Error> {
     let what = format!("the values file {}", printable(&path.display().to_string()));
     let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
