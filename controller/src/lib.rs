@@ -35,16 +35,16 @@
 //!   succeeds. The write fails if the EvictionRequest has changed since the version on which the decision was based.
 
 pub mod app;
-pub mod cache;
-pub mod controllers;
+mod cache;
+mod controllers;
 #[cfg(test)]
 mod fixtures;
-pub mod history;
-pub mod integrations;
-pub mod interceptors;
-pub mod last_checks;
+mod history;
+mod integrations;
+mod interceptors;
+mod last_checks;
 #[cfg(test)]
 #[path = "../../connect/src/objects/odd_values.rs"]
 mod odd_values;
-pub mod registry;
+mod registry;
 pub mod runtime;

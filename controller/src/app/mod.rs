@@ -1,9 +1,9 @@
 //! The process: flags, start and shutdown, and the list of controllers.
 
 pub mod config;
-pub mod controllers;
-pub mod endpoints;
-pub mod health;
+mod controllers;
+mod endpoints;
+mod health;
 pub mod machine;
 mod replica;
 pub mod server;

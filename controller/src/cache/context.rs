@@ -18,7 +18,7 @@ use crate::runtime::metrics::Metrics;
 
 /// The parts of the process that controllers use.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// The last known state of the watched kinds.
     pub stores: Stores,
     /// The clients of kube-apiserver and drydock-apiserver.
@@ -39,7 +39,13 @@ pub struct Context {
 impl Context {
     /// Logs a step in the life of an EvictionRequest, once for each `content.reason` and `key`. Pass the same `key` when a step
     /// is retried, so that the retry is not logged.
-    pub fn log_step(&self, request: &EvictionRequest, pod: &Pod, key: impl Hash, content: &EventContent) {
+    pub(crate) fn log_step(
+        &self,
+        request: &EvictionRequest,
+        pod: &Pod,
+        key: impl Hash,
+        content: &EventContent,
+    ) {
         self.log_step_on(
             request,
             pod.spec.node_name.as_deref().unwrap_or_default(),
@@ -49,7 +55,13 @@ impl Context {
     }
 
     /// As [`Self::log_step`], with an explicit node, for a pod that may be gone.
-    pub fn log_step_on(&self, request: &EvictionRequest, node: &str, key: impl Hash, content: &EventContent) {
+    pub(crate) fn log_step_on(
+        &self,
+        request: &EvictionRequest,
+        node: &str,
+        key: impl Hash,
+        content: &EventContent,
+    ) {
         let subject = LogSubject {
             namespace: request.metadata.namespace.as_deref().unwrap_or_default(),
             pod: request.spec.target.pod.as_ref().map_or("", |pod| &pod.name),
@@ -62,7 +74,7 @@ impl Context {
 
     /// Publishes a Warning Event if the server rejected a write of the object's status as invalid, too large or forbidden. A
     /// retry is unlikely to help, and the status itself cannot report the failure.
-    pub fn report_status_write<K: Resource<DynamicType = ()>, T>(
+    pub(crate) fn report_status_write<K: Resource<DynamicType = ()>, T>(
         &self,
         object: &K,
         written: &Result<T, Error>,

@@ -17,7 +17,7 @@ use super::pod::Pod;
 use crate::runtime::informer::Object;
 
 /// A kind that is watched.
-pub trait Cached: Object {
+pub(crate) trait Cached: Object {
     /// Whether drydock-apiserver serves the kind, rather than kube-apiserver.
     const IS_OURS: bool = false;
     /// Whether the kind is a custom resource. Such a kind is watched only while its CRD is installed.

@@ -8,7 +8,7 @@ use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
 };
 use drydock_drain::autoscalers::scale_down::ScaleDownProtector;
-pub use drydock_drain::maintenance::node_record::{
+pub(crate) use drydock_drain::maintenance::node_record::{
     NodeRecord, RecordedMaintenance, is_under_maintenance, record,
 };
 use drydock_drain::nodes::is_cordoned;
@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 /// What is out of date in the metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct OutdatedMetadata {
+pub(crate) struct OutdatedMetadata {
     /// Whether any of these is out of date:
     ///
     /// - `HELD_LABEL`, which a node should have exactly if it has a record;
@@ -32,7 +32,7 @@ pub struct OutdatedMetadata {
 
 /// What to do with a node.
 #[derive(Debug, Clone, PartialEq)]
-pub enum NodeAction {
+pub(crate) enum NodeAction {
     /// Make or keep the node unschedulable, and write this record.
     Cordon {
         /// The node's new record.
@@ -66,15 +66,13 @@ pub(crate) fn vanished_message(names: &[String]) -> String {
 }
 
 /// Whether the node has the drain taint.
-#[must_use]
-pub fn is_tainted(node: &Node) -> bool {
+pub(crate) fn is_tainted(node: &Node) -> bool {
     taints(node).iter().any(is_drain_taint)
 }
 
 /// The action's record, if the action is a `Cordon` that repairs the node. A repair restores a lost record or cordon, or corrects
 /// the drain taint or a label while the record stays the same.
-#[must_use]
-pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a NodeRecord> {
+pub(crate) fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a NodeRecord> {
     let NodeAction::Cordon {
         record: after,
         is_restored,
@@ -92,14 +90,12 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
 
 /// The annotation changes that protect the node from autoscalers while `record` shows an unfinished drain, and remove that
 /// protection otherwise. Empty if the node is up to date.
-#[must_use]
-pub fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<String, Value> {
+pub(crate) fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<String, Value> {
     ScaleDownProtector::Maintenance.changes(node, record.is_some_and(NodeRecord::is_draining))
 }
 
 /// The merge patch for the action, with the resource version of the node as a precondition.
-#[must_use]
-pub fn patch(node: &Node, action: &NodeAction) -> Value {
+pub(crate) fn patch(node: &Node, action: &NodeAction) -> Value {
     // Ignore the error of `to_string`: serializing a record cannot fail.
     let annotations = |record: Option<&NodeRecord>| {
         let text = record.map(|record| serde_json::to_string(record).unwrap_or_default());

@@ -19,7 +19,7 @@ use crate::runtime::work_queue::Outcome;
 
 /// How a pod may be disrupted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum PodGroupDisruption {
+pub(crate) enum PodGroupDisruption {
     /// On its own. This also applies to a pod without a group, or whose group does not exist.
     #[default]
     Single,
@@ -37,12 +37,11 @@ struct CachedPodGroup {
 
 /// The groups that have pods.
 #[derive(Debug, Default)]
-pub struct PodGroups(Mutex<HashMap<ObjectKey, CachedPodGroup>>);
+pub(crate) struct PodGroups(Mutex<HashMap<ObjectKey, CachedPodGroup>>);
 
 impl PodGroups {
     /// How the pod may be disrupted.
-    #[must_use]
-    pub fn disruption(&self, pod: &Pod) -> PodGroupDisruption {
+    pub(crate) fn disruption(&self, pod: &Pod) -> PodGroupDisruption {
         let Some(key) = group_of(pod) else {
             return PodGroupDisruption::Single;
         };
@@ -53,14 +52,13 @@ impl PodGroups {
     }
 
     /// Whether a pod names this group.
-    #[must_use]
-    pub fn contains(&self, key: &ObjectKey) -> bool {
+    pub(crate) fn contains(&self, key: &ObjectKey) -> bool {
         lock(&self.0).contains_key(key)
     }
 
     /// Records the change of a pod. Returns the pod's group if the caller should [`read`](Self::read) it: when the pod is new,
     /// and again when it is scheduled, since a pod may be created before its group.
-    pub fn observe(&self, change: &Change<Pod>) -> Option<ObjectKey> {
+    pub(crate) fn observe(&self, change: &Change<Pod>) -> Option<ObjectKey> {
         let (old, new) = (change.old.as_deref(), change.new.as_deref());
         if old
             .zip(new)
@@ -85,7 +83,7 @@ impl PodGroups {
     }
 
     /// Reads a group from kube-apiserver, and caches its disruption mode.
-    pub async fn read(&self, host: &Client, key: &ObjectKey) -> Outcome {
+    pub(crate) async fn read(&self, host: &Client, key: &ObjectKey) -> Outcome {
         let found = Box::pin(get(host, key)).await;
         let mut groups = lock(&self.0);
         let Some(group) = groups.get_mut(key) else {

@@ -23,13 +23,13 @@ use kube::ResourceExt;
 
 /// An annotation on a pod's request, whose JSON value names the pod's node and controller. A drain uses it to notice when that
 /// controller recreates pods on the node that is being drained.
-pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
+pub(crate) const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
 /// The annotation that counts how many times a drain has deleted the pod's finished request and created a new one.
-pub const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
+pub(crate) const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
 /// The annotation that says which user nominated the pod for eviction through `POST /descheduling/nominations`, and until when.
-pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/descheduling";
+pub(crate) const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/descheduling";
 /// The requester name in the requests that Drydock makes for pods that were nominated for eviction.
-pub const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
+pub(crate) const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
 
 // Keep summaries of the dropped data in pseudo-annotations of the cached copy. The cached type cannot have extra fields, because
 // the SDK for interceptors shares the cached objects. A key with a space is invalid, so no stored request has these keys.
@@ -67,7 +67,7 @@ const REQUESTERS_KEPT: usize = 5;
 const FINALIZERS_KEPT: usize = 8;
 
 /// Drops what no controller reads. Trimming twice changes nothing.
-pub fn trim(request: &mut EvictionRequest) {
+pub(crate) fn trim(request: &mut EvictionRequest) {
     let is_finished = request.is_finished();
     trim_metadata(&mut request.metadata, is_finished);
     let dropped = trim_requesters(&mut request.spec);
@@ -92,13 +92,12 @@ pub fn trim(request: &mut EvictionRequest) {
 }
 
 /// Whether a trimmed request is known to list all its requesters, so that a write may replace the list.
-#[must_use]
-pub const fn has_all_requesters(request: &EvictionRequest) -> bool {
+pub(crate) const fn has_all_requesters(request: &EvictionRequest) -> bool {
     request.spec.requesters.len() < REQUESTERS_KEPT
 }
 
 /// The names of all requesters of a trimmed request.
-pub fn requester_names(request: &EvictionRequest) -> impl Iterator<Item = &str> {
+pub(crate) fn requester_names(request: &EvictionRequest) -> impl Iterator<Item = &str> {
     let kept = request.spec.requesters.iter().map(|one| one.name.as_str());
     let dropped = request
         .annotations()
@@ -108,15 +107,13 @@ pub fn requester_names(request: &EvictionRequest) -> impl Iterator<Item = &str> 
 }
 
 /// A hash by which sets of labels are compared; `None` for no labels. It is randomly keyed, so that nobody can craft a collision.
-#[must_use]
-pub fn digest(labels: &BTreeMap<String, String>) -> Option<u64> {
+pub(crate) fn digest(labels: &BTreeMap<String, String>) -> Option<u64> {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     (!labels.is_empty()).then(|| KEY.hash_one(labels))
 }
 
 /// The [`digest`] of the labels of a request, trimmed or not. Trimming a finished request drops the digest.
-#[must_use]
-pub fn label_digest(metadata: &ObjectMeta) -> Option<u64> {
+pub(crate) fn label_digest(metadata: &ObjectMeta) -> Option<u64> {
     match &metadata.labels {
         Some(labels) => digest(labels),
         None => metadata.annotations.as_ref()?.get(LABEL_DIGEST)?.parse().ok(),

@@ -20,7 +20,7 @@ use crate::runtime::sync::lock;
 const MAX_COMPILED: usize = 50_000;
 
 /// The expressions of a hook, or why they do not compile.
-pub type Expressions = Arc<Result<Conditions, InvalidHook>>;
+pub(crate) type Expressions = Arc<Result<Conditions, InvalidHook>>;
 
 /// The compiled selectors.
 #[derive(Debug, Default)]

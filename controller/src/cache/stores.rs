@@ -21,7 +21,7 @@ use drydock_drain::maintenance::agent::Agent;
 use drydock_drain::node_drain::{cordon_fields, preemption_condition};
 use drydock_drain::nodes::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_drain::nodes::{BRIDGED_DRAIN_ANNOTATION, node_conditions};
-pub use drydock_drain::placement::is_node_ready as is_ready;
+pub(crate) use drydock_drain::placement::is_node_ready as is_ready;
 use drydock_drain::pods::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::{
     Namespace, Node, NodeCondition, NodeSpec, NodeStatus, Service, ServiceSpec,
@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::availability::MinReadySeconds;
-pub use crate::cache::decoding::Cached;
+pub(crate) use crate::cache::decoding::Cached;
 use crate::cache::decoding::Decoded;
 use crate::cache::namespace_quotas::NamespaceQuotas;
 use crate::cache::outcomes::Outcomes;
@@ -78,7 +78,7 @@ pub struct Servers {
 }
 
 /// The watches that controllers have registered. Clones share them.
-pub type RegisteredWatches = Arc<Mutex<Vec<Arc<dyn Watch>>>>;
+pub(crate) type RegisteredWatches = Arc<Mutex<Vec<Arc<dyn Watch>>>>;
 
 /// Declares [`Stores`] and [`Informers`]. A row is `field: Type, server, importance, trim function`. The server, `drydock` or
 /// `host` (kube-apiserver), also names the function that runs the informer.
@@ -104,14 +104,13 @@ macro_rules! watched_kinds {
 
         /// The informers that fill the stores. Handlers must be added before the informers run.
         #[derive(Debug)]
-        pub struct Informers {
+        pub(crate) struct Informers {
             $($(#[$doc])* pub $field: Informer<$kind>,)*
         }
 
         impl Informers {
             /// Informers and the stores that they fill.
-            #[must_use]
-            pub fn new() -> (Self, Stores) {
+            pub(crate) fn new() -> (Self, Stores) {
                 $(let $field = Informer::new($trim);)*
                 let servers = Servers::default();
                 let mut informers = Self { $($field: $field.0.sharing_unchanged().of_server(&servers.$run, WatchImportance::$importance),)* };
@@ -121,7 +120,7 @@ macro_rules! watched_kinds {
             }
 
             /// Runs these informers until cancelled, each in a task of its own.
-            pub fn spawn(self, clients: &Clients, cancel: &CancellationToken, tasks: &mut JoinSet<()>) {
+            pub(crate) fn spawn(self, clients: &Clients, cancel: &CancellationToken, tasks: &mut JoinSet<()>) {
                 $(tasks.spawn($run(self.$field, clients.clone(), cancel.clone()));)*
             }
         }
@@ -381,7 +380,7 @@ impl Stores {
 fn keep(_pod: &mut Pod) {}
 
 /// Drops `managedFields` and kubectl's last-applied-configuration annotation.
-pub fn drop_bookkeeping<K: ResourceExt>(object: &mut K) {
+pub(crate) fn drop_bookkeeping<K: ResourceExt>(object: &mut K) {
     let metadata = object.meta_mut();
     metadata.managed_fields = None;
     if let Some(annotations) = &mut metadata.annotations {

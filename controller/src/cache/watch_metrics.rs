@@ -12,7 +12,7 @@ use crate::cache::stores::Stores;
 
 /// For how long the watch of each kind has failed. Register it with [`crate::runtime::metrics::Metrics::register_collector`].
 #[derive(Debug)]
-pub struct WatchFailures(pub Stores);
+pub(crate) struct WatchFailures(pub Stores);
 
 impl Collector for WatchFailures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {

@@ -1,8 +1,8 @@
 //! The controllers of Drydock's API kinds, and the helpers that they share.
 
-pub mod evictioninterceptor;
-pub mod evictionrequest;
-pub mod jobs;
-pub mod nodemaintenance;
-pub mod noderollout;
-pub mod rejection;
+pub(crate) mod evictioninterceptor;
+pub(crate) mod evictionrequest;
+pub(crate) mod jobs;
+pub(crate) mod nodemaintenance;
+pub(crate) mod noderollout;
+pub(crate) mod rejection;

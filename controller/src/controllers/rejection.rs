@@ -11,8 +11,7 @@ const BUDGETS: &str = "blocked by PodDisruptionBudget ";
 const SEPARATOR: &str = ", ";
 
 /// The full message for a cause. The cause is shortened so that the message fits into `max_bytes`.
-#[must_use]
-pub fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
+pub(crate) fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
     let suffix = format!("{SUFFIX}{retries}.");
     let end = cause.floor_char_boundary(max_bytes.saturating_sub(phrases::rejection(&suffix).len()));
     let cause = cause.get(..end).unwrap_or_default();
@@ -20,8 +19,7 @@ pub fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
 }
 
 /// The cause to report when these PDBs have rejected an eviction.
-#[must_use]
-pub fn budgets(names: &[&str]) -> String {
+pub(crate) fn budgets(names: &[&str]) -> String {
     format!("{BUDGETS}{}", names.join(SEPARATOR))
 }
 

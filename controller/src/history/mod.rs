@@ -37,7 +37,7 @@ use crate::runtime::lease_fence::LeaseFence;
 
 /// A controller replica that competes for the recorder's Lease.
 #[derive(Debug)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     namespace: String,
     identity: String,
     timing: ElectionTiming,
@@ -45,8 +45,7 @@ pub struct Candidate {
 
 impl Candidate {
     /// A candidate for the Lease in this namespace.
-    #[must_use]
-    pub const fn new(namespace: String, identity: String, timing: ElectionTiming) -> Self {
+    pub(crate) const fn new(namespace: String, identity: String, timing: ElectionTiming) -> Self {
         Self {
             namespace,
             identity,
@@ -62,7 +61,7 @@ impl Candidate {
 ///
 /// The history is stored in `namespace` if the process has no service account. Without a `candidate`, this replica records
 /// without an election.
-pub fn register(registry: &mut Registry, namespace: String, candidate: Option<Candidate>) {
+pub(crate) fn register(registry: &mut Registry, namespace: String, candidate: Option<Candidate>) {
     let namespace = registry.own_namespace.clone().unwrap_or(namespace);
     let observer = Observer::register(registry, namespace);
     let (host, ticking) = (registry.unfenced.host.clone(), Arc::clone(&observer));

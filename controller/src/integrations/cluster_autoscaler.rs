@@ -31,7 +31,7 @@ const WORKERS: usize = 4;
 /// This integration has no flags: it raises delays only on nodes that the autoscaler is removing.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {}
+pub(crate) struct Flags {}
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {

@@ -21,7 +21,7 @@ use crate::runtime::api::Error;
 
 /// What is known about a pod's interceptors before a request lists them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PredictedInterceptors {
+pub(crate) enum PredictedInterceptors {
     /// The names of the interceptors in order, including the built-in ones.
     Known(Vec<String>),
     /// The pod has too many interceptors.
@@ -36,8 +36,7 @@ pub enum PredictedInterceptors {
 
 /// Whether another program's eviction may have to wait because of this request: the request lists an interceptor that delays
 /// evictions, or the bridge (our eviction webhook) has made it. False for a maintenance's request of a pod without interceptors.
-#[must_use]
-pub fn may_delay_others(request: &EvictionRequest) -> bool {
+pub(crate) fn may_delay_others(request: &EvictionRequest) -> bool {
     let mut targets = request
         .status
         .iter()
@@ -49,7 +48,7 @@ pub fn may_delay_others(request: &EvictionRequest) -> bool {
 
 /// Finds a pod's interceptors, from the same sources as the EvictionRequest controller.
 #[derive(Debug, Default)]
-pub struct InterceptorFinder {
+pub(crate) struct InterceptorFinder {
     rules: Arc<InterceptorRuleCache>,
     orders: Arc<InterceptorOrderer>,
     groups: Arc<PodGroups>,
@@ -58,7 +57,7 @@ pub struct InterceptorFinder {
 
 impl InterceptorFinder {
     /// A finder that shares the caches of this process.
-    pub fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         Self {
             rules: registry.shared(),
             orders: registry.shared(),
@@ -69,8 +68,7 @@ impl InterceptorFinder {
 
     /// Whether the pod can be evicted only together with its pod group. Also false while that is unknown; the EvictionRequest
     /// controller then makes the pod's request wait.
-    #[must_use]
-    pub fn is_grouped(&self, pod: &Pod) -> bool {
+    pub(crate) fn is_grouped(&self, pod: &Pod) -> bool {
         matches!(self.groups.disruption(pod), PodGroupDisruption::Together)
     }
 
@@ -80,7 +78,7 @@ impl InterceptorFinder {
     ///
     /// [`Error`] if an API read fails. The complete pod is read if the CEL conditions of an EvictionInterceptor need it. The
     /// EvictionHooks are listed if their watch has not synced.
-    pub async fn predict(
+    pub(crate) async fn predict(
         &self,
         stores: &Stores,
         host: &Client,
@@ -110,11 +108,7 @@ impl InterceptorFinder {
     ///
     /// Drydock's built-in interceptors do not count, nor does that of its node agent. The result is `Some(false)` for a pod that
     /// can be evicted only with its pod group.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::predict`].
-    pub async fn has_application_interceptors(
+    pub(crate) async fn has_application_interceptors(
         &self,
         stores: &Stores,
         host: &Client,

@@ -1,13 +1,13 @@
 //! Support for programs that know nothing of EvictionRequests.
 
 pub(crate) mod admission;
-pub mod balance;
-pub mod bridge;
-pub mod cluster_autoscaler;
-pub mod daemonset_gate;
-pub mod descheduler;
+pub(crate) mod balance;
+pub(crate) mod bridge;
+pub(crate) mod cluster_autoscaler;
+pub(crate) mod daemonset_gate;
+pub(crate) mod descheduler;
 mod fair_semaphore;
-pub mod lookup;
-pub mod preemption;
-pub mod taints;
-pub mod temporary_requests;
+pub(crate) mod lookup;
+pub(crate) mod preemption;
+pub(crate) mod taints;
+pub(crate) mod temporary_requests;

@@ -13,7 +13,7 @@ use crate::registry::{Register, Registry};
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {}
+pub(crate) struct Flags {}
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {

@@ -37,7 +37,7 @@ const OUTAGE_RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// writes, the minimum interval doubles after each message, up to `MAX_MESSAGE_INTERVAL`. A message with a different `Reason` is
 /// never delayed.
 #[derive(Debug, Default)]
-pub struct MessageLimiter {
+pub(crate) struct MessageLimiter {
     reason: Option<Reason>,
     message: String,
     reported_at: Timestamp,
@@ -47,7 +47,12 @@ pub struct MessageLimiter {
 impl MessageLimiter {
     /// Reports in the request's status what the turn waits for. With a `reason`, the request gets the condition `Blocked`. If the
     /// rate limit has held the message back, returns when to call again.
-    pub fn report(&mut self, turn: &Turn, reason: Option<Reason>, message: String) -> Option<Timestamp> {
+    pub(crate) fn report(
+        &mut self,
+        turn: &Turn,
+        reason: Option<Reason>,
+        message: String,
+    ) -> Option<Timestamp> {
         if reason == self.reason && message == self.message {
             return None;
         }
@@ -67,16 +72,16 @@ impl MessageLimiter {
 
 /// The turns of the interceptors that a `Feed` selects: one by its name, or all whose names have a given suffix.
 #[derive(Debug)]
-pub struct Turns(Feed);
+pub(crate) struct Turns(Feed);
 
 impl Turns {
     /// Follows the requests in which the interceptor `name` is active.
-    pub fn watch(requests: &mut Informer<EvictionRequest>, name: &str) -> Self {
+    pub(crate) fn watch(requests: &mut Informer<EvictionRequest>, name: &str) -> Self {
         Self::of(requests, Feed::new(name))
     }
 
     /// Passes every change of a request to `feed`, which selects the interceptors whose turns are followed.
-    pub fn of(requests: &mut Informer<EvictionRequest>, feed: Feed) -> Self {
+    pub(crate) fn of(requests: &mut Informer<EvictionRequest>, feed: Feed) -> Self {
         let turns = Self(feed.clone());
         requests.add_handler(move |change| match (&change.new, &change.old) {
             (Some(request), _) => feed.observe(request),
@@ -90,7 +95,7 @@ impl Turns {
     ///
     /// The watch may lag. So before any step that would be wrong for a canceled request, `intercept` must confirm that the turn
     /// has not ended. [`Turn::fence`] does that by a conditional write.
-    pub async fn run<F, Fut>(&self, context: &Context, intercept: F)
+    pub(crate) async fn run<F, Fut>(&self, context: &Context, intercept: F)
     where
         F: Fn(Turn) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<String, BoxError>> + Send + 'static,
@@ -104,8 +109,7 @@ impl Turns {
 }
 
 /// The cached pod of a turn. `None` if the pod is gone, or the cache is behind.
-#[must_use]
-pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
+pub(crate) fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
     let pod = stores.pods.get(turn.namespace(), turn.pod_name());
     pod.filter(|pod| pod.uid() == turn.pod_uid())
 }
@@ -115,7 +119,7 @@ pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
 /// The drain history reads the annotation to report failed hooks and surges. The annotation also matters if the only requester is
 /// the bridge (Drydock's eviction webhook), acting for a program that retries its evictions. After a failed turn, the pod is then
 /// normally not evicted before that program's next retry.
-pub async fn record_give_up(context: &Context, turn: &Turn) {
+pub(crate) async fn record_give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
     let names = deadlines::with_give_up(deadlines::gave_up(&request), &turn.interceptor());
     let patch =

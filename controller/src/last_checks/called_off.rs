@@ -33,8 +33,7 @@ pub(crate) fn ends_with_its_requester(request: &EvictionRequest) -> bool {
 /// replacement starts slowly would never leave. So for that drainer, the request continues once a surge, an `http` or `job`
 /// EvictionHook, or an application's interceptor has begun. The request is still canceled if an interceptor fails, or if the pod
 /// loses its replacement before a hook has taken effect.
-#[must_use]
-pub fn is_called_off(
+pub(crate) fn is_called_off(
     stores: &Stores,
     request: &EvictionRequest,
     pod: &Pod,

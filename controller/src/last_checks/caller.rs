@@ -35,8 +35,7 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
 /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
-#[must_use]
-pub fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
+pub(crate) fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     deadlines::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
         && !is_out_of_service(stores, request, pod)
         && (deadlines::awaits_caller(request) || !has_entry(stores, pod))
@@ -44,8 +43,7 @@ pub fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
 
 /// Whether the pod's next interceptor must wait for the caller's next attempt. An interceptor that only evicts the pod is
 /// activated regardless.
-#[must_use]
-pub fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
+pub(crate) fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     deadlines::awaits_caller(request) && !is_out_of_service(stores, request, pod)
 }
 
@@ -65,8 +63,7 @@ fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
 }
 
 /// Since when the request has only been waiting for the caller's next attempt; `None` if it is not waiting for the caller.
-#[must_use]
-pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let entry = active_entry(request)?;
     if deadlines::delays_eviction(&entry.name) {
         let completed = entry.completion_time.as_ref()?.0;
@@ -81,8 +78,7 @@ pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Opti
 ///
 /// An annotation on the node records recent eviction attempts, but it can be missing. So the lack of a recent attempt is not
 /// enough: the pod must also have been waiting for [`PAUSE`].
-#[must_use]
-pub fn is_abandoned(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
+pub(crate) fn is_abandoned(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     let request = stores.request_of(pod);
     let since = request.and_then(|request| idle_since(stores, &request, pod));
     since.is_some_and(|since| now.duration_since(since) >= PAUSE) && !has_recent_attempt(stores, pod, now)
@@ -97,8 +93,7 @@ fn has_recent_attempt(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
 ///
 /// False if the bridge is the only requester, its caller is a drainer that normally retries, and the node records no recent
 /// eviction attempt.
-#[must_use]
-pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
+pub(crate) fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     !deadlines::has_retrying_caller(request)
         || !deadlines::is_for_drain(request)
         || has_recent_attempt(stores, pod, now)
@@ -108,8 +103,7 @@ pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Tim
 ///
 /// Until it is canceled, such a request keeps what it has taken: an extra replacement pod, its place in the eviction order of a
 /// StatefulSet or a hook, or a slot among the pods that a hook may disrupt at once.
-#[must_use]
-pub fn blocks_another_eviction(
+pub(crate) fn blocks_another_eviction(
     stores: &Stores,
     request: &EvictionRequest,
     pod: &Pod,

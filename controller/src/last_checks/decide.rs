@@ -32,7 +32,7 @@ const BRIEF_POLL: SignedDuration = SignedDuration::from_millis(200);
 
 /// Who is about to take a pod out of service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Evictor {
+pub(crate) enum Evictor {
     /// The EvictionRequest controller evicts the pod.
     Controller,
     /// The DaemonSet interceptor evicts the pod.
@@ -48,7 +48,7 @@ pub enum Evictor {
 #[derive(Debug, Clone)]
 #[cfg_attr(test, derive(Default))]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct LastCheckFacts {
+pub(crate) struct LastCheckFacts {
     /// The current time.
     pub now: Timestamp,
     /// Whether an informer cache may still contain objects from before drydock-apiserver's storage was restored from a backup.
@@ -91,7 +91,7 @@ impl LastCheckFacts {
     /// earlier, as at a deadline, in an outage of drydock-apiserver, or for a caller that does not retry. Only the deletion
     /// of an unstarted Job can still delay the eviction.
     #[must_use]
-    pub fn ignoring_interceptors(self, unstarted_job_until: Option<Timestamp>) -> Self {
+    pub(crate) fn ignoring_interceptors(self, unstarted_job_until: Option<Timestamp>) -> Self {
         Self {
             now: self.now,
             is_catching_up: false,
@@ -113,7 +113,7 @@ impl LastCheckFacts {
 
 /// A `wait` hook that applies again after it had completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResumedWait {
+pub(crate) struct ResumedWait {
     /// The name of the hook.
     pub hook: String,
     /// The state of the wait, in whole sentences for the request's status.
@@ -124,7 +124,7 @@ pub struct ResumedWait {
 
 /// Why a pod must keep running for now. Displays as whole sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EvictionBlocker {
+pub(crate) enum EvictionBlocker {
     /// The cache is being reloaded, as after a restore of drydock-apiserver. It may show interceptors as completed that no longer
     /// are.
     CatchingUp,
@@ -153,8 +153,7 @@ pub enum EvictionBlocker {
 
 impl EvictionBlocker {
     /// Whether the cause normally lasts only seconds, and so is not worth a status update.
-    #[must_use]
-    pub const fn is_brief(&self) -> bool {
+    pub(crate) const fn is_brief(&self) -> bool {
         matches!(
             self,
             Self::CatchingUp | Self::MaintenanceOver | Self::UnstartedJob | Self::RollingUpdate
@@ -162,8 +161,7 @@ impl EvictionBlocker {
     }
 
     /// The reason for the request's `Blocked` condition, or `None` if this cause does not count as blocked.
-    #[must_use]
-    pub const fn reason(&self) -> Option<Reason> {
+    pub(crate) const fn reason(&self) -> Option<Reason> {
         match self {
             Self::ResumedWait(ResumedWait { has_failed: true, .. }) => Some(Reason::HookFailed),
             _ => None,
@@ -214,7 +212,7 @@ impl fmt::Display for EvictionBlocker {
 
 /// The decision that a pod must keep running for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EvictionBlocked {
+pub(crate) struct EvictionBlocked {
     /// What the pod waits for.
     pub cause: EvictionBlocker,
     /// When to check again, unless the pod changes sooner.
@@ -226,7 +224,7 @@ pub struct EvictionBlocked {
 /// # Errors
 ///
 /// The first cause for which the pod must keep running.
-pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBlocked> {
+pub(crate) fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBlocked> {
     // No evictor is exempt from waiting for the caches to catch up. The bridge limits that wait itself, as it does in any outage
     // of drydock-apiserver.
     let cause = facts

@@ -23,12 +23,11 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
 /// How long an eviction waits at most for the deletion of a hook's Job that has not started.
-pub const JOB_DELETION: SignedDuration = SignedDuration::from_secs(10);
+pub(crate) const JOB_DELETION: SignedDuration = SignedDuration::from_secs(10);
 
 /// Whether a hook has a Job for this pod that has yet to start. The eviction could free the capacity that the Job needs, so that
 /// the Job would start after the pod is gone.
-#[must_use]
-pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
+pub(crate) fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
     let may_start = |slot: &Slot| {
         slot.uid == pod.uid()
             && !slot.job.is_empty()
@@ -90,7 +89,7 @@ enum HandOverProgress {
 
 /// What a pod's hooks have done to it so far.
 #[derive(Debug)]
-pub struct HandOver<'a> {
+pub(crate) struct HandOver<'a> {
     pod: &'a Pod,
     progress: HandOverProgress,
     /// The hooks whose Job began when the pod was ready.
@@ -99,8 +98,7 @@ pub struct HandOver<'a> {
 
 impl<'a> HandOver<'a> {
     /// Reads the progress from the pod's slots in the status of its hooks.
-    #[must_use]
-    pub fn of(stores: &Stores, pod: &'a Pod) -> Self {
+    pub(crate) fn of(stores: &Stores, pod: &'a Pod) -> Self {
         let (mut progress, mut job_hooks) = (HandOverProgress::NotBegun, Vec::new());
         for hook in stores.hooks_with_slot_for(pod) {
             for slot in slots(&hook).iter().filter(|slot| slot.uid == pod.uid()) {
@@ -125,36 +123,31 @@ impl<'a> HandOver<'a> {
     }
 
     /// Whether a hook has begun a call or a Job, or has tried to.
-    #[must_use]
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.progress > HandOverProgress::NotBegun
     }
 
     /// Whether a call or Job has begun, and may be the reason why the pod is not ready. This includes a pod that was already
     /// unready when the hook began, but not a pod in the phase `Pending`.
-    #[must_use]
-    pub fn may_keep_unready(&self) -> bool {
+    pub(crate) fn may_keep_unready(&self) -> bool {
         self.has_begun() && !self.pod.is_ready() && !self.pod.is_pending()
     }
 
     /// Whether the pod was ready when a hook's call or Job began, and is not ready now.
-    #[must_use]
-    pub fn has_ended_readiness(&self) -> bool {
+    pub(crate) fn has_ended_readiness(&self) -> bool {
         self.progress >= HandOverProgress::Begun && self.may_keep_unready()
     }
 
     /// Whether a hook's call or Job began while the pod was ready, and has had an effect: the hook has released the pod for
     /// eviction, or the pod is unready now.
-    #[must_use]
-    pub fn has_taken_effect(&self) -> bool {
+    pub(crate) fn has_taken_effect(&self) -> bool {
         self.progress == HandOverProgress::Done
             || (self.progress == HandOverProgress::Begun && !self.pod.is_ready())
     }
 
     /// Whether the pod has become unready since a hook's Job began, and that hook has completed. A Job cannot be undone, so the
     /// replica recovers only when the pod is evicted and recreated.
-    #[must_use]
-    pub fn is_irreversible(&self, request: &EvictionRequest) -> bool {
+    pub(crate) fn is_irreversible(&self, request: &EvictionRequest) -> bool {
         // Read the completion from the request, since the hook's cached slot may lag behind it.
         let has_completed = |hook: &String| {
             let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
@@ -165,8 +158,7 @@ impl<'a> HandOver<'a> {
 }
 
 /// Which pods of the namespace must be evicted last, according to the namespace's hooks.
-#[must_use]
-pub fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
+pub(crate) fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
     let hooks = stores.ranking_hooks(namespace);
     EvictionRanking::new(hooks.iter().map(Arc::as_ref), |hook| {
         stores.selectors.of_hook(hook).ok()
@@ -175,8 +167,7 @@ pub fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
 
 /// Until when other pods may wait for this request to advance. Waiting longer could deadlock, because the request's active
 /// interceptor may be waiting for one of those other pods.
-#[must_use]
-pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
+pub(crate) fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
     let Some(status) = &request.status else {
         return Timestamp::MAX;
     };
@@ -205,8 +196,7 @@ pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -
 /// The kill is announced by the start of the node's shutdown, by a shutdown notice, or by a taint of `--notice-taints`. If the
 /// request was created later, the time counts from its creation. `None` if no kill is announced, or if the request has no
 /// deadline.
-#[must_use]
-pub fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = deadlines::deadline(request)?;
     let of_drainer = DrainDeadlines::of(request).and_then(|drain_deadlines| drain_deadlines.notice);
     let announcements = [
@@ -222,8 +212,7 @@ pub fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) ->
 
 /// The latest time at which the request's pending HTTP and Job hooks can start, and still get the time that is reserved for them
 /// before `deadline`.
-#[must_use]
-pub fn latest_hook_start(
+pub(crate) fn latest_hook_start(
     stores: &Stores,
     request: &EvictionRequest,
     deadline: Timestamp,
@@ -239,8 +228,7 @@ pub fn latest_hook_start(
 }
 
 /// When a surge should stop waiting at the latest: at its deadline, or earlier to leave time for the hooks that follow it.
-#[must_use]
-pub fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = deadlines::surge_deadline(request)?;
     let mut pending = request
         .status
@@ -273,8 +261,7 @@ fn notice_start(request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
 }
 
 /// When the node agent began to drain the pod's node for a shutdown.
-#[must_use]
-pub fn shutdown_start(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn shutdown_start(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
     let node = stores.node_of(pod)?;
     let record = node_state::record(&node)?;
     let mut maintenances = record

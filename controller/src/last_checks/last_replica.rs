@@ -24,7 +24,7 @@ use crate::cache::stores::Stores;
 
 /// Which other replicas stand in for a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplicaScope {
+pub(crate) enum ReplicaScope {
     /// Replicas that are bound to a node, ready or not. This tells whether the cluster has capacity for the workload.
     Scheduled,
     /// Ready replicas. This tells whether the workload is down now, since traffic does not wait for `minReadySeconds`.
@@ -52,14 +52,18 @@ pub enum ReplicaScope {
 
 impl ReplicaScope {
     /// Whether no other pod with the same controller can stand in for `pod`.
-    #[must_use]
-    pub fn is_last(self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
+    pub(crate) fn is_last(self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
         self.is_last_among(stores, pod, &stores.siblings(pod), now)
     }
 
     /// As `is_last`, but among the given pods, such as those of all ReplicaSets of a Deployment.
-    #[must_use]
-    pub fn is_last_among(self, stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>], now: Timestamp) -> bool {
+    pub(crate) fn is_last_among(
+        self,
+        stores: &Stores,
+        pod: &Pod,
+        replicas: &[Arc<Pod>],
+        now: Timestamp,
+    ) -> bool {
         !replicas
             .iter()
             .any(|other| other.uid() != pod.uid() && self.stands_in(stores, other, pod, now))
@@ -124,8 +128,7 @@ pub(super) fn has_lost_replacement(
 ///
 /// The pod then needs a new request, so that a new surge protects it. `replicas` returns the pods of its workload, or `None` if
 /// no surge would protect the last of them.
-#[must_use]
-pub fn has_become_last(
+pub(crate) fn has_become_last(
     stores: &Stores,
     request: &EvictionRequest,
     pod: &Pod,

@@ -26,8 +26,8 @@ use drydock_drain::pods::workload;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-pub use self::drain::{CurrentDrain, EvictionOrder};
-pub use self::interceptors::InterceptorLookup;
+pub(crate) use self::drain::{CurrentDrain, EvictionOrder};
+pub(crate) use self::interceptors::InterceptorLookup;
 use self::interceptors::{UnknownInterceptors, has_surge, predicted_delay};
 use self::progress::NeighborProgress;
 use super::LastChecks;
@@ -108,8 +108,7 @@ fn is_last_serving(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
 
 impl LastChecks {
     /// Whether the pod could have to wait for other pods in a drain. A cheap test that makes no API call.
-    #[must_use]
-    pub fn may_leave_last(
+    pub(crate) fn may_leave_last(
         &self,
         context: &Context,
         pod: &Arc<Pod>,
@@ -126,7 +125,7 @@ impl LastChecks {
 
     /// Whether the pod's affinity lets a replacement run only beside a pod that is pinned to the same node, and the request is
     /// part of a drain of that node.
-    pub async fn is_tied_to_drained_node(
+    pub(crate) async fn is_tied_to_drained_node(
         &self,
         context: &Context,
         request: &EvictionRequest,
@@ -170,7 +169,7 @@ impl LastChecks {
     /// Why a pod that [may have to leave last](Self::may_leave_last) must wait now; `None` if it need not wait. A pod whose
     /// volume cannot be read by `until` is assumed to be pinned. A pod whose interceptors cannot be read is assumed to be delayed
     /// by them.
-    pub async fn leaves_last(
+    pub(crate) async fn leaves_last(
         &self,
         context: &Context,
         pod: &Arc<Pod>,

@@ -121,7 +121,7 @@ fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenanc
 
 /// The drain plans of the maintenances that drain one node, each with the start of its drain.
 #[derive(Debug)]
-pub struct NodeDrainPlans(Vec<(DrainRules, Timestamp)>);
+pub(crate) struct NodeDrainPlans(Vec<(DrainRules, Timestamp)>);
 
 impl NodeDrainPlans {
     /// `None` if no maintenance drains the pod's node.
@@ -183,8 +183,7 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
 ///
 /// Most requests do not name their pod's node, so a workload that was evicted from another node meanwhile counts too. That
 /// workload needs the capacity just as much.
-#[must_use]
-pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
+pub(crate) fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     if !is_for_maintenance(request) {
         return false;
     }

@@ -18,14 +18,14 @@
 //! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
 //! webhook.
 
-pub mod called_off;
-pub mod caller;
+pub(crate) mod called_off;
+pub(crate) mod caller;
 mod decide;
-pub mod hand_over;
-pub mod last_replica;
+pub(crate) mod hand_over;
+pub(crate) mod last_replica;
 mod leaves_last;
 mod maintenances;
-pub mod pdb_entries;
+pub(crate) mod pdb_entries;
 mod pins;
 mod rechecks;
 mod resumed;
@@ -41,13 +41,15 @@ use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::node_drain::deadlines;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-pub use self::decide::{EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, ResumedWait, decide};
+#[cfg(test)]
+pub(crate) use self::decide::ResumedWait;
+pub(crate) use self::decide::{EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, decide};
 use self::hand_over::{halfway_to_kill, unstarted_job_until};
-pub use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
-pub use self::maintenances::{NodeDrainPlans, prolongs_outage};
+pub(crate) use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
+pub(crate) use self::maintenances::prolongs_outage;
 use self::maintenances::{is_for_ended_maintenance, is_protected};
 use self::pins::NodePins;
-pub use self::resumed::Rechecks;
+pub(crate) use self::resumed::Rechecks;
 use self::rolling_updates::RollingUpdates;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -55,7 +57,7 @@ use crate::runtime::informer::Store;
 
 /// The facts that the [`Evictor`] has to supply, because the checks cannot observe them.
 #[derive(Debug)]
-pub struct EvictorFacts<'a> {
+pub(crate) struct EvictorFacts<'a> {
     /// The pod's request, if the pod has passed the interceptors that come before this evictor.
     pub request: Option<&'a EvictionRequest>,
     /// Whether the node has a shutdown notice that the request may not show yet.
@@ -66,7 +68,7 @@ pub struct EvictorFacts<'a> {
 
 /// The in-memory state of the checks. All evictors and hooks in one replica of the controller share it, and a restart loses it.
 #[derive(Debug, Default)]
-pub struct LastChecks {
+pub(crate) struct LastChecks {
     /// The `wait` hooks that apply again after they had completed, and other changes since a pod passed its interceptors.
     pub rechecks: Rechecks,
     pins: NodePins,
@@ -78,7 +80,7 @@ pub struct LastChecks {
 impl LastChecks {
     /// Supplies the cache of PVCs and the lookup of interceptors, which the checks need to tell whether a last replica must wait
     /// for other pods on its node.
-    pub fn connect(&self, claims: Store<PersistentVolumeClaim>, lookup: &Arc<dyn InterceptorLookup>) {
+    pub(crate) fn connect(&self, claims: Store<PersistentVolumeClaim>, lookup: &Arc<dyn InterceptorLookup>) {
         self.pins.claims.get_or_init(|| claims);
         self.lookup.get_or_init(|| Arc::downgrade(lookup));
     }
@@ -88,7 +90,7 @@ impl LastChecks {
     /// # Errors
     ///
     /// Why the pod must keep running for now.
-    pub async fn check(
+    pub(crate) async fn check(
         &self,
         context: &Context,
         evictor: Evictor,
@@ -108,7 +110,7 @@ impl LastChecks {
     ///
     /// This makes an API call only for a pod that has passed a `wait` hook, to evaluate the hook's expressions again. While that
     /// hook blocks the pod, a successful evaluation is reused until the pod or the hook changes.
-    pub async fn observe(
+    pub(crate) async fn observe(
         &self,
         context: &Context,
         pod: &Pod,

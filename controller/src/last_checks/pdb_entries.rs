@@ -20,8 +20,7 @@ use crate::cache::stores::Stores;
 use crate::runtime::api::{Error, call};
 
 /// Whether a cached PDB of the pod lists it.
-#[must_use]
-pub fn is_listed(stores: &Stores, pod: &Pod) -> bool {
+pub(crate) fn is_listed(stores: &Stores, pod: &Pod) -> bool {
     stores
         .budgets_of(pod)
         .iter()
@@ -29,8 +28,7 @@ pub fn is_listed(stores: &Stores, pod: &Pod) -> bool {
 }
 
 /// Whether the pod's hand-over has begun, and has an entry.
-#[must_use]
-pub fn has_entry(stores: &Stores, pod: &Pod) -> bool {
+pub(crate) fn has_entry(stores: &Stores, pod: &Pod) -> bool {
     HandOver::of(stores, pod).has_begun() && is_listed(stores, pod)
 }
 
@@ -39,7 +37,7 @@ pub fn has_entry(stores: &Stores, pod: &Pod) -> bool {
 /// # Errors
 ///
 /// [`Error`] of the call.
-pub async fn read_budgets(context: &Context, pod: &Pod) -> Result<Vec<PodDisruptionBudget>, Error> {
+pub(crate) async fn read_budgets(context: &Context, pod: &Pod) -> Result<Vec<PodDisruptionBudget>, Error> {
     let api: Api<PodDisruptionBudget> = Api::namespaced(context.clients.host.clone(), pod.namespace());
     let mut budgets = call(api.list(&ListParams::default())).await?.items;
     budgets.retain(|budget| selects(budget, pod.namespace(), pod.labels()));
@@ -52,7 +50,11 @@ pub async fn read_budgets(context: &Context, pod: &Pod) -> Result<Vec<PodDisrupt
 /// # Errors
 ///
 /// [`Error`] of the call.
-pub async fn count_others(context: &Context, budget: &PodDisruptionBudget, pod: &Pod) -> Result<i32, Error> {
+pub(crate) async fn count_others(
+    context: &Context,
+    budget: &PodDisruptionBudget,
+    pod: &Pod,
+) -> Result<i32, Error> {
     let selector = selector_of(budget).map(|selector| selector.to_string());
     let selected = ListParams::default().labels(&selector.unwrap_or_default());
     let api: Api<Pod> = Api::namespaced(context.clients.host.clone(), pod.namespace());

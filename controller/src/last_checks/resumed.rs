@@ -17,7 +17,7 @@ use crate::runtime::sync::lock;
 /// What each pod is waiting for again after it had passed an interceptor, by the UID of its request. No API object stores this
 /// state, so a restart of the controller resets the timeouts that are counted here.
 #[derive(Debug, Default)]
-pub struct Rechecks(Mutex<HashMap<String, RecheckState>>);
+pub(crate) struct Rechecks(Mutex<HashMap<String, RecheckState>>);
 
 #[derive(Debug, Default)]
 struct RecheckState {
@@ -44,8 +44,7 @@ pub(super) struct WaitEvaluation {
 impl Rechecks {
     /// Whether the request's pod has had to wait again for a `wait` hook that it had passed, and no recheck has found that wait
     /// to be over. A wait that has timed out still counts.
-    #[must_use]
-    pub fn is_waiting(&self, request_uid: &str) -> bool {
+    pub(crate) fn is_waiting(&self, request_uid: &str) -> bool {
         lock(&self.0)
             .get(request_uid)
             .is_some_and(|resumed| !resumed.hooks.is_empty())
@@ -53,8 +52,7 @@ impl Rechecks {
 
     /// As [`Self::is_waiting`], but only while that wait delays the eviction. It no longer does after a timeout with `onFailure:
     /// Continue`, the hook's deletion, or the pod's deadline.
-    #[must_use]
-    pub fn is_delayed_by_hook(&self, request_uid: &str) -> bool {
+    pub(crate) fn is_delayed_by_hook(&self, request_uid: &str) -> bool {
         lock(&self.0)
             .get(request_uid)
             .is_some_and(|resumed| resumed.is_delayed_by_hook)
@@ -89,7 +87,7 @@ impl Rechecks {
     }
 
     /// Records that the request's pod got a do-not-evict annotation or label during its surge.
-    pub fn note_new_do_not_evict(&self, requests: &Store<EvictionRequest>, request: &EvictionRequest) {
+    pub(crate) fn note_new_do_not_evict(&self, requests: &Store<EvictionRequest>, request: &EvictionRequest) {
         self.update(requests, request, |resumed| resumed.has_new_do_not_evict = true);
     }
 

@@ -1,6 +1,6 @@
 //! Types that the flags of all controllers share.
 
-pub use drydock_machinery::duration::GoDuration;
+pub(crate) use drydock_machinery::duration::GoDuration;
 
 /// The value of a flag is invalid.
 #[derive(Debug, thiserror::Error)]

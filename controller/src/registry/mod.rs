@@ -24,9 +24,9 @@ use k8s_openapi::api::admissionregistration::v1::{
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use self::flags::{GoDuration, InvalidFlag};
+pub(crate) use self::flags::{GoDuration, InvalidFlag};
 use self::secret_paths::SecretPaths;
-pub use self::secure_port::{Dispatch, ReadyGrace, SecurePort};
+pub(crate) use self::secure_port::{Dispatch, ReadyGrace, SecurePort};
 use crate::cache::context::Context;
 use crate::cache::decoding::Decoded;
 use crate::cache::own_pod::OwnPod;
@@ -42,7 +42,7 @@ use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
 /// The flags of one controller. Through this trait they add the controller to the process.
-pub trait Register: clap::Args {
+pub(crate) trait Register: clap::Args {
     /// Checks the flags, before anything starts.
     ///
     /// # Errors
@@ -57,11 +57,11 @@ pub trait Register: clap::Args {
 }
 
 /// A loop that has not been started yet, and that runs until its token is cancelled.
-pub type Task = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send>;
+pub(crate) type Task = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send>;
 
 /// What the process offers to controllers, and what they have added to it.
 #[derive(Debug)]
-pub struct Registry {
+pub(crate) struct Registry {
     /// The caches, clients, clock and metrics that all controllers share.
     pub context: Arc<Context>,
     /// The informers of the kinds that are always watched.
@@ -125,12 +125,12 @@ impl Registry {
     ///
     /// The watch is optional, since an upgraded controller may run under older RBAC roles. The process keeps working if the watch
     /// fails, and `Store::unavailable` then says why the store cannot be trusted.
-    pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
+    pub(crate) fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
         self.watch_named(None)
     }
 
     /// Serves a webhook in every replica, to callers that know the path in the webhook's configuration.
-    pub fn serve_webhook<S, R>(
+    pub(crate) fn serve_webhook<S, R>(
         &mut self,
         webhook: AdmissionWebhook,
         service: S,
@@ -170,7 +170,7 @@ impl Registry {
     }
 
     /// The shared instance of `T`, created on first use.
-    pub fn shared<T: Default + Send + Sync + 'static>(&mut self) -> Arc<T> {
+    pub(crate) fn shared<T: Default + Send + Sync + 'static>(&mut self) -> Arc<T> {
         Arc::clone(self.registrations.shared.get_or_insert_default())
     }
 
@@ -181,14 +181,14 @@ impl Registry {
 
     /// Publishes a setting of the leader as an annotation on the leader election Lease, where other programs can read it. An
     /// empty value removes the annotation.
-    pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
+    pub(crate) fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.registrations
             .lease_annotations
             .set(&key.into(), value.into());
     }
 
     /// Creates a work queue, whose metrics are labeled with `name`. `is_gone` tells whether a key's object no longer exists.
-    pub fn queue<K>(
+    pub(crate) fn queue<K>(
         &self,
         name: &'static str,
         is_gone: impl Fn(&K) -> bool + Send + Sync + 'static,
@@ -213,8 +213,7 @@ impl Registry {
     }
 
     /// Creates a work queue whose keys are EvictionRequests.
-    #[must_use]
-    pub fn request_queue(&self, name: &'static str) -> Arc<WorkQueue<ObjectKey>> {
+    pub(crate) fn request_queue(&self, name: &'static str) -> Arc<WorkQueue<ObjectKey>> {
         let requests = self.context.stores.requests.clone();
         self.queue(name, move |key: &ObjectKey| {
             requests.get(&key.0, &key.1).is_none()
@@ -222,7 +221,7 @@ impl Registry {
     }
 
     /// Runs `count` workers that reconcile the keys of `queue`, while this replica is the leader.
-    pub fn workers<C, K, R>(
+    pub(crate) fn workers<C, K, R>(
         &mut self,
         count: usize,
         queue: Arc<WorkQueue<K>>,
@@ -245,7 +244,7 @@ impl Registry {
     ///
     /// When this replica stops leading, as at shutdown, running reconciles get [`CALL_DEADLINE`] to finish. An eviction that is
     /// cut off can use up a PDB's allowed disruption for two minutes without deleting the pod.
-    pub fn evicting_workers<C, K, R>(
+    pub(crate) fn evicting_workers<C, K, R>(
         &mut self,
         count: usize,
         queue: Arc<WorkQueue<K>>,
@@ -302,7 +301,7 @@ impl Registry {
 
     /// Runs a loop while this replica is the leader. The loop first waits for the initial lists of the informers, except those of
     /// optional watches whose list is unlikely to succeed.
-    pub fn while_leading<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
+    pub(crate) fn while_leading<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
     where
         R: Future<Output = ()> + Send + 'static,
     {
@@ -312,7 +311,7 @@ impl Registry {
     }
 
     /// Runs a loop in every replica. If the loop ends before it is cancelled, the process exits.
-    pub fn in_background<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
+    pub(crate) fn in_background<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
     where
         R: Future<Output = ()> + Send + 'static,
     {

@@ -25,7 +25,7 @@ use kube::api::PostParams;
 use crate::runtime::api::call;
 
 /// The paths that by default need no authentication.
-pub const DEFAULT_OPEN_PATHS: &str = "/healthz,/readyz,/livez";
+pub(crate) const DEFAULT_OPEN_PATHS: &str = "/healthz,/readyz,/livez";
 /// The rate limit of reviewed requests: `RATE` a second, with bursts of `BURST`.
 const RATE: f64 = 5.0;
 const BURST: u32 = 20;
@@ -49,7 +49,7 @@ impl Debug for SecurePortAuthorizer {
 }
 
 /// Why a request is denied: the HTTP status and the body of the response.
-pub type AccessDenial = (StatusCode, String);
+pub(crate) type AccessDenial = (StatusCode, String);
 
 impl SecurePortAuthorizer {
     /// Creates an authorizer that sends its reviews through `host`, the client of kube-apiserver. The method `check` allows

@@ -16,7 +16,7 @@ const REMEMBERED: usize = 100_000;
 
 /// What a line is about. Fields that do not apply are empty.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct LogSubject<'a> {
+pub(crate) struct LogSubject<'a> {
     /// The namespace of the pod.
     pub namespace: &'a str,
     /// The name of the pod.
@@ -29,7 +29,7 @@ pub struct LogSubject<'a> {
 
 /// Writes one log line. The text format quotes fields but not the message, so everything that a user can influence goes into a
 /// field.
-pub fn write(subject: LogSubject<'_>, content: &EventContent) {
+pub(crate) fn write(subject: LogSubject<'_>, content: &EventContent) {
     let LogSubject {
         namespace,
         pod,
@@ -50,7 +50,7 @@ pub fn write(subject: LogSubject<'_>, content: &EventContent) {
 
 /// Deduplicates log lines, so that a step which is retried is logged only once.
 #[derive(Debug, Default)]
-pub struct ActionLog {
+pub(crate) struct ActionLog {
     hasher: RandomState,
     written: Mutex<WrittenLines>,
 }
@@ -75,7 +75,7 @@ impl WrittenLines {
 
 impl ActionLog {
     /// Writes a line, unless the log still remembers a line with this key and the same reason.
-    pub fn write_once(&self, key: impl Hash, subject: LogSubject<'_>, content: &EventContent) {
+    pub(crate) fn write_once(&self, key: impl Hash, subject: LogSubject<'_>, content: &EventContent) {
         let hash = self.hasher.hash_one((key, content.reason));
         if lock(&self.written).insert(hash) {
             write(subject, content);

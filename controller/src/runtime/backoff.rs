@@ -14,8 +14,7 @@ const EARLY_FAILURES: u32 = 40;
 const LONGEST_RETRY: Duration = Duration::from_mins(2);
 
 /// The delay before the next try of work that has failed `failures` times in a row. `jitter` is as for [`backoff`].
-#[must_use]
-pub fn retry_delay(failures: u32, jitter: f64) -> Duration {
+pub(crate) fn retry_delay(failures: u32, jitter: f64) -> Duration {
     let longest = if failures <= EARLY_FAILURES {
         LONGEST_EARLY_RETRY
     } else {
@@ -26,8 +25,7 @@ pub fn retry_delay(failures: u32, jitter: f64) -> Duration {
 
 /// `base` doubled for every failure after the first, at most `longest`, minus up to a quarter. `jitter` is a random
 /// number from 0 (the full delay) to 1 (three quarters of it).
-#[must_use]
-pub fn backoff(failures: u32, base: Duration, longest: Duration, jitter: f64) -> Duration {
+pub(crate) fn backoff(failures: u32, base: Duration, longest: Duration, jitter: f64) -> Duration {
     let doubled = base.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(20)));
     doubled.min(longest).mul_f64(1.0 - 0.25 * jitter.clamp(0.0, 1.0))
 }

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// Sets a condition, replacing the one of the same type. The `lastTransitionTime` is kept if the condition's `status` stays the
 /// same. Returns whether the condition is new, or its `status` has changed.
-pub fn set_condition(conditions: &mut Vec<Condition>, mut condition: Condition) -> bool {
+pub(crate) fn set_condition(conditions: &mut Vec<Condition>, mut condition: Condition) -> bool {
     let Some(known) = conditions.iter_mut().find(|known| known.type_ == condition.type_) else {
         conditions.push(condition);
         return true;
@@ -19,8 +19,7 @@ pub fn set_condition(conditions: &mut Vec<Condition>, mut condition: Condition) 
 }
 
 /// The time in whole seconds, the precision of `metav1.Time`.
-#[must_use]
-pub fn whole_seconds(at: Timestamp) -> Time {
+pub(crate) fn whole_seconds(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 /// Deadlines by key, at most one per key.
 #[derive(Debug)]
-pub struct DeadlineQueue<K> {
+pub(crate) struct DeadlineQueue<K> {
     by_time: BTreeSet<(Timestamp, K)>,
     by_key: HashMap<K, Timestamp>,
 }
@@ -25,27 +25,26 @@ impl<K> Default for DeadlineQueue<K> {
 
 impl<K: Ord + Hash + Clone> DeadlineQueue<K> {
     /// Sets the deadline of a key, replacing its previous one.
-    pub fn set(&mut self, key: K, at: Timestamp) {
+    pub(crate) fn set(&mut self, key: K, at: Timestamp) {
         self.clear(&key);
         self.by_key.insert(key.clone(), at);
         self.by_time.insert((at, key));
     }
 
     /// Removes the deadline of a key.
-    pub fn clear(&mut self, key: &K) {
+    pub(crate) fn clear(&mut self, key: &K) {
         if let Some((key, at)) = self.by_key.remove_entry(key) {
             self.by_time.remove(&(at, key));
         }
     }
 
     /// The earliest deadline.
-    #[must_use]
-    pub fn next(&self) -> Option<Timestamp> {
+    pub(crate) fn next(&self) -> Option<Timestamp> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Removes and returns a key whose deadline has passed, the earliest first.
-    pub fn pop_due(&mut self, now: Timestamp) -> Option<K> {
+    pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<K> {
         if self.next()? > now {
             return None;
         }

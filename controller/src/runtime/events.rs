@@ -55,7 +55,7 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The type of an Event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum EventType {
+pub(crate) enum EventType {
     /// Information.
     Normal,
     /// A condition that may need attention.
@@ -64,7 +64,7 @@ pub enum EventType {
 
 /// The content of an Event, without the object it is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EventContent {
+pub(crate) struct EventContent {
     /// `Normal` or `Warning`.
     pub event_type: EventType,
     /// The reason, in `CamelCase`.
@@ -77,8 +77,7 @@ pub struct EventContent {
 
 impl EventContent {
     /// A Normal Event.
-    #[must_use]
-    pub fn normal(reason: &'static str, action: &'static str, note: impl Into<String>) -> Self {
+    pub(crate) fn normal(reason: &'static str, action: &'static str, note: impl Into<String>) -> Self {
         Self {
             event_type: EventType::Normal,
             reason,
@@ -88,8 +87,7 @@ impl EventContent {
     }
 
     /// A Warning Event.
-    #[must_use]
-    pub fn warning(reason: &'static str, action: &'static str, note: impl Into<String>) -> Self {
+    pub(crate) fn warning(reason: &'static str, action: &'static str, note: impl Into<String>) -> Self {
         Self {
             event_type: EventType::Warning,
             ..Self::normal(reason, action, note)
@@ -98,8 +96,7 @@ impl EventContent {
 }
 
 /// A reference to an object, for [`EventRecorder::publish`].
-#[must_use]
-pub fn object_reference<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReference {
+pub(crate) fn object_reference<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReference {
     let meta = object.meta();
     ObjectReference {
         api_version: Some(K::api_version(&()).into_owned()),
@@ -114,8 +111,7 @@ pub fn object_reference<K: Resource<DynamicType = ()>>(object: &K) -> ObjectRefe
 /// A reference to a node. Its UID is the node's name, which [`kubectl describe node`][describe] accepts in place of the real UID.
 ///
 /// [describe]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/kubectl/pkg/describe/describe.go
-#[must_use]
-pub fn node_reference(name: &str) -> ObjectReference {
+pub(crate) fn node_reference(name: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Node".to_owned()),
@@ -134,7 +130,7 @@ type Published = Arc<Mutex<HashMap<EventKey, Timestamp>>>;
 
 /// An Event that waits to be written.
 #[derive(Debug)]
-pub struct QueuedEvent {
+pub(crate) struct QueuedEvent {
     event: Event,
     key: EventKey,
     /// The recorder's deduplication map, from which the Event is removed if its write fails.
@@ -150,7 +146,7 @@ impl QueuedEvent {
 
 /// Accepts Events and queues them for [`write_queued`]. Clones share the queue.
 #[derive(Debug, Clone)]
-pub struct EventRecorder {
+pub(crate) struct EventRecorder {
     clock: Arc<dyn Clock>,
     queue: mpsc::Sender<QueuedEvent>,
     published: Published,
@@ -163,8 +159,7 @@ pub struct EventRecorder {
 
 impl EventRecorder {
     /// Creates a recorder, and the queue to pass to [`write_queued`]. `instance` becomes the `reportingInstance` of the Events.
-    #[must_use]
-    pub fn new(clock: Arc<dyn Clock>, instance: &str) -> (Self, mpsc::Receiver<QueuedEvent>) {
+    pub(crate) fn new(clock: Arc<dyn Clock>, instance: &str) -> (Self, mpsc::Receiver<QueuedEvent>) {
         let (queue, queued) = mpsc::channel(QUEUE_CAPACITY);
         let recorder = Self {
             normal_limiter: Arc::new(TokenBucket::new(
@@ -186,12 +181,17 @@ impl EventRecorder {
     ///
     /// The Event is dropped if the recorder remembers an equal Event from the last hour, if the rate limit for Normal Events
     /// about namespaced objects is reached, or if the queue is full.
-    pub fn publish(&self, regarding: &ObjectReference, content: EventContent) {
+    pub(crate) fn publish(&self, regarding: &ObjectReference, content: EventContent) {
         self.publish_per_cause(regarding, self.hasher.hash_one(&content.note), content);
     }
 
     /// As [`Self::publish`], for an Event whose note keeps changing: Events with the same cause count as equal.
-    pub fn publish_per_cause(&self, regarding: &ObjectReference, cause: impl Hash, content: EventContent) {
+    pub(crate) fn publish_per_cause(
+        &self,
+        regarding: &ObjectReference,
+        cause: impl Hash,
+        content: EventContent,
+    ) {
         let now = self.clock.now();
         let key = self.hasher.hash_one((
             regarding.uid.as_deref(),
@@ -281,7 +281,11 @@ fn deduplication_start(now: Timestamp) -> Timestamp {
 
 /// Writes queued Events to kube-apiserver. After `cancel` fires, it still writes the Events that are queued, so the caller must
 /// limit how long it waits for that.
-pub async fn write_queued(client: Client, queued: mpsc::Receiver<QueuedEvent>, cancel: CancellationToken) {
+pub(crate) async fn write_queued(
+    client: Client,
+    queued: mpsc::Receiver<QueuedEvent>,
+    cancel: CancellationToken,
+) {
     let events = stream::unfold((queued, cancel), |(mut queued, cancel)| async {
         let next = tokio::select! {
             next = queued.recv() => next,

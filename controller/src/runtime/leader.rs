@@ -55,7 +55,7 @@ pub struct ElectionTiming {
 
 /// The result of one attempt to acquire or renew the Lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Leadership {
+pub(crate) enum Leadership {
     /// This candidate holds the Lease.
     Leading,
     /// This candidate has created the Lease, but waits because the holder of a deleted Lease may still act.
@@ -69,7 +69,7 @@ pub enum Leadership {
 
 /// Why leadership ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeadershipEnd {
+pub(crate) enum LeadershipEnd {
     /// Shutdown was requested.
     Cancelled,
     /// The term has changed, so another candidate may have led. Or this candidate has given up, because its renewals did not
@@ -81,11 +81,11 @@ pub enum LeadershipEnd {
 ///
 /// A changed annotation is written with the next renewal, because a separate write would make that renewal conflict.
 #[derive(Debug, Clone, Default)]
-pub struct LeaseAnnotations(watch::Sender<Vec<(String, String)>>);
+pub(crate) struct LeaseAnnotations(watch::Sender<Vec<(String, String)>>);
 
 impl LeaseAnnotations {
     /// Sets an annotation. An empty value removes it.
-    pub fn set(&self, key: &str, value: String) {
+    pub(crate) fn set(&self, key: &str, value: String) {
         self.0.send_modify(|all| {
             all.retain(|(other, _)| other != key);
             all.push((key.to_owned(), value));
@@ -93,8 +93,7 @@ impl LeaseAnnotations {
     }
 
     /// A receiver of the current annotations, to pass to [`Election::with_annotations`].
-    #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Vec<(String, String)>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<(String, String)>> {
         self.0.subscribe()
     }
 }
@@ -109,7 +108,7 @@ struct ObservedLease {
 }
 
 /// One candidate of the election.
-pub struct Election {
+pub(crate) struct Election {
     leases: Api<Lease>,
     name: &'static str,
     identity: String,
@@ -132,8 +131,7 @@ impl Election {
     ///
     /// The election opens `fence` while this candidate may act as the leader. The client `host` must bypass the fence, or the
     /// candidate could not acquire the Lease.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         host: Client,
         namespace: &str,
         identity: String,
@@ -158,7 +156,7 @@ impl Election {
 
     /// Makes this candidate compete for the Lease `name`, instead of the Lease `drydock-controller`.
     #[must_use]
-    pub fn named(self, name: &'static str) -> Self {
+    pub(crate) fn named(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
 
@@ -166,14 +164,14 @@ impl Election {
     ///
     /// A new process cannot tell a new installation from a Lease that was just deleted, whose holder may still be acting. A
     /// candidate that saw another holder before the deletion waits for that holder's Lease to expire instead.
-    pub fn mistrust_missing_lease(&mut self) {
+    pub(crate) fn mistrust_missing_lease(&mut self) {
         self.first_wait = self.timing.renew_deadline;
     }
 
     /// Makes each renewal write the current `annotations` to the Lease. An empty value removes an annotation, even one that an
     /// earlier leader has set.
     #[must_use]
-    pub fn with_annotations(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
+    pub(crate) fn with_annotations(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
         Self { annotations, ..self }
     }
 
@@ -182,7 +180,7 @@ impl Election {
     /// # Errors
     ///
     /// The read or the write of the Lease failed. A failed write may nevertheless have been executed.
-    pub async fn try_acquire_or_renew(&mut self) -> Result<Leadership, Error> {
+    pub(crate) async fn try_acquire_or_renew(&mut self) -> Result<Leadership, Error> {
         let stored = self.read().await?;
         if let Some(ObservedLease {
             lease, expires_at, ..
@@ -341,7 +339,7 @@ impl Election {
     }
 
     /// Clears the holder of the Lease, if it is this candidate, so that others need not wait for its expiry.
-    pub async fn release(self) {
+    pub(crate) async fn release(self) {
         self.fence.close();
         let Some(lease) = self
             .last_known_lease()
@@ -380,7 +378,7 @@ impl Election {
     ///
     /// An attempt in flight gets time to finish after `cancel` fires: if the attempt has written the Lease and nobody releases
     /// it, the other replicas must wait for its expiry.
-    pub async fn acquire(
+    pub(crate) async fn acquire(
         &mut self,
         why_not: impl Fn() -> Option<String>,
         cancel: &CancellationToken,
@@ -441,7 +439,7 @@ impl Election {
     ///
     /// A missed renew deadline only closes the fence, which pauses the leader's writes. Renewals then wait for `is_current` to
     /// report that the caches have caught up, and the next renewal reopens the fence.
-    pub async fn keep_leading(
+    pub(crate) async fn keep_leading(
         &mut self,
         is_current: impl Fn() -> bool,
         cancel: &CancellationToken,
@@ -505,7 +503,7 @@ impl Election {
     }
 
     /// Like [`keep_leading`](Self::keep_leading), for work that cannot pause: a missed renew deadline ends the leadership.
-    pub async fn renew_until_lost(&mut self, cancel: &CancellationToken) -> LeadershipEnd {
+    pub(crate) async fn renew_until_lost(&mut self, cancel: &CancellationToken) -> LeadershipEnd {
         let fence = Arc::clone(&self.fence);
         tokio::select! {
             biased;
@@ -519,7 +517,7 @@ impl Election {
 
     /// Waits until kube-apiserver responds to a read of the Lease. A 4xx error other than 429 counts as a response. A 5xx error
     /// does not, because it may come from a load balancer.
-    pub async fn until_answered(&mut self) {
+    pub(crate) async fn until_answered(&mut self) {
         while let Err(error) = self.read().await
             && error
                 .status()

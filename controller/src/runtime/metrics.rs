@@ -24,12 +24,12 @@ use prometheus_client::registry::{Metric, Registry};
 use crate::runtime::sync::lock;
 
 /// One label and its value.
-pub type Label = [(&'static str, String); 1];
+pub(crate) type Label = [(&'static str, String); 1];
 
 /// A counter whose name has no `_total` suffix, as in the KEPs. It is exposed with the type `unknown`, since `OpenMetrics`
 /// appends the suffix to counters.
 #[derive(Debug, Clone, Default)]
-pub struct PlainCounter(pub Counter);
+pub(crate) struct PlainCounter(pub Counter);
 
 impl TypedMetric for PlainCounter {
     const TYPE: MetricType = MetricType::Unknown;
@@ -150,22 +150,21 @@ struct QueueFamilies {
 }
 
 /// Registers a metric and returns it.
-pub fn registered<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
+pub(crate) fn registered<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
     registry.register(name, help, metric.clone());
     metric
 }
 
 /// Creates the series of these label values at 0, because Prometheus misses the first increase of a series that did not exist
 /// before.
-pub fn expose<M>(family: &Family<Label, M>, label: &'static str, values: &[&str]) {
+pub(crate) fn expose<M>(family: &Family<Label, M>, label: &'static str, values: &[&str]) {
     for &value in values {
         drop(family.get_or_create(&[(label, value.to_owned())]));
     }
 }
 
 /// Histograms whose buckets are the powers of ten from a microsecond to ten seconds. They suit work queues and admission reviews.
-#[must_use]
-pub fn durations() -> Family<Label, Histogram, fn() -> Histogram> {
+pub(crate) fn durations() -> Family<Label, Histogram, fn() -> Histogram> {
     Family::new_with_constructor(|| Histogram::new((-6..=1).map(|exponent| 10_f64.powi(exponent))))
 }
 

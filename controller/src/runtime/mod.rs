@@ -1,21 +1,21 @@
 //! What any controller needs: watches, work queues, leader election, Events, connections and serving.
 
-pub mod access;
-pub mod action_log;
+pub(crate) mod access;
+pub(crate) mod action_log;
 pub mod api;
-pub mod backoff;
-pub mod conditions;
+pub(crate) mod backoff;
+pub(crate) mod conditions;
 pub mod connections;
-pub mod deadline_queue;
+pub(crate) mod deadline_queue;
 pub mod dialer;
-pub mod events;
-pub mod informer;
-pub mod leader;
-pub mod lease_fence;
+pub(crate) mod events;
+pub(crate) mod informer;
+pub(crate) mod leader;
+pub(crate) mod lease_fence;
 pub mod listener;
-pub mod metrics;
-pub mod server_time;
-pub mod store_id;
+pub(crate) mod metrics;
+pub(crate) mod server_time;
+pub(crate) mod store_id;
 pub(crate) mod sync;
 pub mod transport;
-pub mod work_queue;
+pub(crate) mod work_queue;

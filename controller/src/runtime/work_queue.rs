@@ -61,7 +61,7 @@ impl Outcome {
 }
 
 /// The queue of one controller.
-pub struct WorkQueue<K> {
+pub(crate) struct WorkQueue<K> {
     state: Mutex<State<K>>,
     /// Whether the object of a key is gone.
     is_gone: IsGone<K>,
@@ -119,8 +119,7 @@ struct KeyState {
 
 impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     /// An empty queue.
-    #[must_use]
-    pub fn new(clock: Arc<dyn Clock>, metrics: QueueMetrics) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>, metrics: QueueMetrics) -> Self {
         Self {
             is_gone: Box::new(|_| false),
             state: Mutex::new(State {
@@ -141,20 +140,20 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     /// Sets the function that says whether a key's object is gone. Until the workers start, the queue drops such keys from time
     /// to time. `is_gone` must not use the queue.
     #[must_use]
-    pub fn with_is_gone(mut self, is_gone: impl Fn(&K) -> bool + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_is_gone(mut self, is_gone: impl Fn(&K) -> bool + Send + Sync + 'static) -> Self {
         self.is_gone = Box::new(is_gone);
         self
     }
 
     /// Queues a key.
-    pub fn add(&self, key: K) {
+    pub(crate) fn add(&self, key: K) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
         self.enqueue(&mut state, key, now);
     }
 
     /// Queues at once the keys that are backing off after a failure. Called when the cause, such as an outage, may be over.
-    pub fn end_backoffs(&self) {
+    pub(crate) fn end_backoffs(&self) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
         // Also reset the failure count of a key that is being processed. If that reconcile still fails because of the outage, it
@@ -220,8 +219,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     }
 
     /// The age of each running reconcile.
-    #[must_use]
-    pub fn processing(&self) -> Vec<SignedDuration> {
+    pub(crate) fn processing(&self) -> Vec<SignedDuration> {
         let now = self.clock.now();
         let state = lock(&self.state);
         let since = state.keys.values().filter_map(|known| known.processed_since);
@@ -235,7 +233,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     }
 
     /// Takes the next key, and first waits if none is ready. Cancel safe: a key is removed only when it is returned.
-    pub async fn next(&self) -> K {
+    pub(crate) async fn next(&self) -> K {
         loop {
             if let Some(key) = self.try_next() {
                 return key;
@@ -264,7 +262,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     }
 
     /// Ends the processing of a key.
-    pub fn done(&self, key: &K, outcome: Outcome) {
+    pub(crate) fn done(&self, key: &K, outcome: Outcome) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
         let known = state.keys.remove(key).unwrap_or_default();
@@ -354,8 +352,12 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
 /// # Panics
 ///
 /// Resumes the panic of a worker: a bug must end the process, not one of its workers.
-pub async fn run<K, F, R>(queue: Arc<WorkQueue<K>>, workers: usize, cancel: CancellationToken, reconcile: F)
-where
+pub(crate) async fn run<K, F, R>(
+    queue: Arc<WorkQueue<K>>,
+    workers: usize,
+    cancel: CancellationToken,
+    reconcile: F,
+) where
     K: Ord + Hash + Clone + Send + Sync + 'static,
     F: Fn(K) -> R + Clone + Send + Sync + 'static,
     R: Future<Output = Outcome> + Send + 'static,
@@ -368,7 +370,7 @@ where
 /// # Panics
 ///
 /// As [`run`].
-pub async fn run_with_grace<K, F, R>(
+pub(crate) async fn run_with_grace<K, F, R>(
     queue: Arc<WorkQueue<K>>,
     workers: usize,
     cancel: CancellationToken,
@@ -422,7 +424,7 @@ pub async fn run_with_grace<K, F, R>(
 /// # Panics
 ///
 /// If a task panics, this fires `cancel` and resumes that panic.
-pub async fn join_all(mut tasks: JoinSet<()>, cancel: &CancellationToken) {
+pub(crate) async fn join_all(mut tasks: JoinSet<()>, cancel: &CancellationToken) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended
             && let Ok(panic) = error.try_into_panic()

@@ -1,10 +1,10 @@
 //! A partial Pod type: only the fields that controllers read, among them fields that the typed client does not know.
 
-pub mod affinity;
+pub(crate) mod affinity;
 mod containers;
-pub mod pod_condition;
-pub mod run_times;
-pub mod scheduling;
+pub(crate) mod pod_condition;
+pub(crate) mod run_times;
+pub(crate) mod scheduling;
 
 use std::collections::BTreeMap;
 
@@ -38,9 +38,9 @@ use self::scheduling::{Gates, SentFields};
 
 /// The annotation that tells the descheduler that evicting this pod takes time, so that an eviction call only starts the
 /// eviction.
-pub const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
+pub(crate) const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
 /// The annotation that tells the descheduler that the pod's eviction is in progress.
-pub const EVICTION_IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
+pub(crate) const EVICTION_IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
 /// The maximum length of a name for most kinds, such as workloads and PVCs. Kubernetes accepts longer names in references to
 /// objects, so `truncate_reference` cuts them.
 const MAX_NAME_BYTES: usize = 253;
@@ -474,8 +474,7 @@ impl k8s_openapi::Metadata for Pod {
 }
 
 /// The API of complete pods, in one namespace or in all. [`Pod`] has only some of their fields.
-#[must_use]
-pub fn complete_pods(host: &Client, namespace: Option<&str>) -> Api<DynamicObject> {
+pub(crate) fn complete_pods(host: &Client, namespace: Option<&str>) -> Api<DynamicObject> {
     let resource = ApiResource::erase::<Pod>(&());
     match namespace {
         Some(namespace) => Api::namespaced_with(host.clone(), namespace, &resource),

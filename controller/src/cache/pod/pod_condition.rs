@@ -5,9 +5,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 
 /// The type of the condition of a pod that is about to be disrupted.
-pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
+pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
 /// The reason of `DisruptionTarget` on a victim of preemption.
-pub const PREEMPTION_REASON: &str = "PreemptionByScheduler";
+pub(crate) const PREEMPTION_REASON: &str = "PreemptionByScheduler";
 
 /// A condition of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -77,7 +77,7 @@ pub enum Disruptor {
 }
 
 /// The reason of `DisruptionTarget` on a pod that Drydock deletes after its hand-over, since the eviction API cannot.
-pub const HAND_OVER_REASON: &str = "EvictionAfterHandOver";
+pub(crate) const HAND_OVER_REASON: &str = "EvictionAfterHandOver";
 
 impl From<Option<String>> for Disruptor {
     fn from(reason: Option<String>) -> Self {

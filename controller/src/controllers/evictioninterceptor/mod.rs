@@ -3,8 +3,8 @@
 //! The controller reports in each object's status whether the rule is valid, and how many pods it matches. Start at
 //! [`Controller::reconcile`].
 
-pub mod register;
-pub mod rules;
+pub(crate) mod register;
+pub(crate) mod rules;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,20 +33,19 @@ const PAGE_SIZE: u32 = 500;
 
 /// The evictioninterceptor controller.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     rules: Arc<InterceptorRuleCache>,
 }
 
 impl Controller {
     /// A controller. It shares the compiled rules with the evictionrequest controller.
-    #[must_use]
-    pub fn new(context: Arc<Context>, rules: Arc<InterceptorRuleCache>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, rules: Arc<InterceptorRuleCache>) -> Self {
         Self { context, rules }
     }
 
     /// Updates the status of the EvictionInterceptor of this name.
-    pub async fn reconcile(&self, name: String) -> Outcome {
+    pub(crate) async fn reconcile(&self, name: String) -> Outcome {
         match self.update_status(&name).await {
             Ok(next) => Outcome::Wait(next.and_then(|next| self.context.clock.now().checked_add(next).ok())),
             Err(error) if error.is_not_found() => Outcome::Wait(None),
@@ -157,7 +156,7 @@ impl Controller {
 }
 
 /// Queues an EvictionInterceptor when its rule changes. Changes of the status are ignored, because this controller writes it.
-pub fn add_handlers(
+pub(crate) fn add_handlers(
     informers: &mut Informers,
     rules: &Arc<InterceptorRuleCache>,
     queue: &Arc<WorkQueue<String>>,

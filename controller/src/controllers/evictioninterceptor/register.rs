@@ -11,7 +11,7 @@ const WORKERS: usize = 2;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {}
+pub(crate) struct Flags {}
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {

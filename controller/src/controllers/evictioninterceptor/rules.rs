@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use drydock_client::evictioninterceptor::{EvictionInterceptor, InterceptorRole};
 use drydock_connect::objects::is_placeholder;
-pub use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
+pub(crate) use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 use kube::Client;
 use serde_json::Value;
 
@@ -17,8 +17,7 @@ use crate::runtime::sync::lock;
 
 /// An interceptor that a rule registers for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MatchedInterceptor {
-    /// Its name.
+pub(crate) struct MatchedInterceptor {
     pub name: String,
     /// Its priority, 0 to 100000.
     pub priority: i32,
@@ -28,7 +27,7 @@ pub struct MatchedInterceptor {
 
 /// The interceptors that rules register for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RuleMatches {
+pub(crate) enum RuleMatches {
     /// Every rule could be evaluated, and these interceptors match.
     Known(Vec<MatchedInterceptor>),
     /// A rule cannot be evaluated for the pod. The pod's eviction waits, so that no interceptor is skipped by mistake.
@@ -38,7 +37,7 @@ pub enum RuleMatches {
 /// A rule that cannot be evaluated for a pod.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("It is unknown whether EvictionInterceptor {name} matches the pod: {why}")]
-pub struct UnusableRule {
+pub(crate) struct UnusableRule {
     /// The name of the EvictionInterceptor.
     pub name: String,
     /// Why the rule cannot be evaluated.
@@ -49,14 +48,13 @@ type CompiledRule = Arc<Result<Arc<Rule>, InvalidRule>>;
 
 /// Compiled rules by the UID of their object, with the generation they were compiled from.
 #[derive(Debug, Default)]
-pub struct InterceptorRuleCache {
+pub(crate) struct InterceptorRuleCache {
     compiled: Mutex<HashMap<String, (Option<i64>, CompiledRule)>>,
 }
 
 impl InterceptorRuleCache {
     /// The object's compiled rule. Compiles the rule unless the cache has it for the object's generation.
-    #[must_use]
-    pub fn get_or_compile(&self, object: &EvictionInterceptor) -> CompiledRule {
+    pub(crate) fn get_or_compile(&self, object: &EvictionInterceptor) -> CompiledRule {
         let uid = object.metadata.uid.clone().unwrap_or_default();
         let generation = object.metadata.generation;
         if let Some((known, rule)) = lock(&self.compiled).get(&uid)
@@ -70,7 +68,7 @@ impl InterceptorRuleCache {
     }
 
     /// Removes the rule of a deleted object.
-    pub fn remove(&self, uid: &str) {
+    pub(crate) fn remove(&self, uid: &str) {
         lock(&self.compiled).remove(uid);
     }
 
@@ -80,7 +78,12 @@ impl InterceptorRuleCache {
     /// # Errors
     ///
     /// [`Error`] of reading the full pod from kube-apiserver, which only rules with CEL conditions need.
-    pub async fn matching(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<RuleMatches, Error> {
+    pub(crate) async fn matching(
+        &self,
+        stores: &Stores,
+        host: &Client,
+        pod: &Pod,
+    ) -> Result<RuleMatches, Error> {
         let namespace = stores.namespaces.get("", pod.namespace());
         let namespace = namespace.filter(|namespace| !is_placeholder(&namespace.metadata));
         let mut complete_pod: Option<Arc<Value>> = None;
@@ -138,7 +141,7 @@ impl InterceptorRuleCache {
 }
 
 /// Runs blocking work, such as the evaluation of conditions, on Tokio's blocking pool. `None` if the work panicked.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     tokio::task::spawn_blocking(work).await.ok()
 }
 

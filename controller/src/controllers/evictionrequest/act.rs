@@ -40,7 +40,7 @@ use crate::runtime::events::EventContent;
 
 /// The result of an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EvictionOutcome {
+pub(crate) enum EvictionOutcome {
     /// kube-apiserver accepted the eviction, or the pod's direct deletion.
     Accepted,
     /// The pod does not exist any more, or has ended.
@@ -52,15 +52,14 @@ pub enum EvictionOutcome {
 
 /// Writes requests and evicts their pods.
 #[derive(Debug)]
-pub struct RequestWriter {
+pub(crate) struct RequestWriter {
     context: Arc<Context>,
     unready_deletions: UnreadyPodDeletions,
 }
 
 impl RequestWriter {
     /// A writer.
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
             unready_deletions: UnreadyPodDeletions::default(),
@@ -77,7 +76,7 @@ impl RequestWriter {
     /// # Errors
     ///
     /// [`Error`] of the call. A request that is gone is not an error.
-    pub async fn delete(&self, request: &EvictionRequest) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, request: &EvictionRequest) -> Result<(), Error> {
         let preconditions = kube::api::Preconditions {
             uid: request.metadata.uid.clone(),
             resource_version: request.metadata.resource_version.clone(),
@@ -95,7 +94,7 @@ impl RequestWriter {
     ///
     /// [`Error`] of the call. A patch fails with a conflict if the request has changed since it was read. Only the patch of
     /// `Step::CopyLabels` has no such precondition.
-    pub async fn write(
+    pub(crate) async fn write(
         &self,
         request: &EvictionRequest,
         pod: Option<&Pod>,
@@ -188,7 +187,7 @@ impl RequestWriter {
     ///
     /// Once the request's `ignoreBudgetsAfter` has passed, deletes the pod instead, bypassing its PDBs. A pod whose hook has begun
     /// may be deleted too, if its PDB rejects the eviction only because of that hook.
-    pub async fn evict(
+    pub(crate) async fn evict(
         &self,
         request: &EvictionRequest,
         pod: &Pod,
@@ -315,7 +314,7 @@ impl RequestWriter {
 
     /// Posts a dry run of the eviction, and returns why it failed. Returns `None` also if the pod is gone, or is refused by a PDB
     /// of which it holds a disruption: the real eviction handles those cases.
-    pub async fn dry_run_eviction(&self, pod: &Pod, budgets: KnownBudgets<'_>) -> Option<Refusal> {
+    pub(crate) async fn dry_run_eviction(&self, pod: &Pod, budgets: KnownBudgets<'_>) -> Option<Refusal> {
         let error = self.post_eviction(pod, None, true).await.err()?;
         let refusal = Refusal::from_error(&error, budgets);
         let is_by_own_entry = refusal.reason == Reason::Budget && is_listed(&self.context.stores, pod);
@@ -323,8 +322,12 @@ impl RequestWriter {
     }
 
     /// Counts the rejected eviction in the metrics, and publishes a Warning Event.
-    #[must_use]
-    pub fn report_refusal(&self, request: &EvictionRequest, pod: &Pod, refusal: Refusal) -> EvictionOutcome {
+    pub(crate) fn report_refusal(
+        &self,
+        request: &EvictionRequest,
+        pod: &Pod,
+        refusal: Refusal,
+    ) -> EvictionOutcome {
         self.context
             .metrics
             .of::<RequestMetrics>()
@@ -394,7 +397,12 @@ impl RequestWriter {
     }
 
     /// Publishes the Events of a warning.
-    pub fn publish_warning(&self, request: &EvictionRequest, pod: Option<&Pod>, warning: &RequestWarning) {
+    pub(crate) fn publish_warning(
+        &self,
+        request: &EvictionRequest,
+        pod: Option<&Pod>,
+        warning: &RequestWarning,
+    ) {
         self.announcer(request, pod).warning(warning);
     }
 

@@ -34,8 +34,7 @@ const WATCH_POLL: Duration = Duration::from_secs(10);
 
 /// Whether and when to call the eviction API.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NextAttempt {
-    /// Now.
+pub(crate) enum NextAttempt {
     Now,
     /// Now, if the broker grants the request an attempt against the PDB of this name.
     ByBudget(String),
@@ -50,8 +49,7 @@ pub enum NextAttempt {
 }
 
 /// How long to wait before the next attempt, after the eviction API has given this refusal.
-#[must_use]
-pub fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
+pub(crate) fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
     let failures = snapshot.request.failed_evictions.saturating_add(1);
     let delay = backoff(failures, FIRST_DELAY, LONGEST_DELAY, snapshot.jitter);
     // Wait at least `FIRST_DELAY`, although jitter can shorten the backoff below that.
@@ -61,8 +59,7 @@ pub fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
 }
 
 /// When the eviction API may be called.
-#[must_use]
-pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
+pub(crate) fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
     let (request, now) = (snapshot.request, snapshot.now);
     let Some(last) = snapshot.last_attempt_at() else {
         return NextAttempt::Now;

@@ -15,17 +15,17 @@ use super::refusal::truncate_cause;
 use super::snapshot::{EvictionExemption, InterceptorState, PodDeletion, StoredCondition};
 
 /// How long an active interceptor may take to send its first heartbeat before the request is `Blocked`.
-pub const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
+pub(crate) const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
 /// How long after an accepted eviction the pod may still lack a deletion timestamp before the request is `Blocked`.
-pub const NOT_DELETING_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const NOT_DELETING_AFTER: Duration = Duration::from_secs(30);
 /// How long finalizers may keep a pod after its grace period before the request is `Blocked`.
 const FINALIZERS_AFTER: Duration = Duration::from_secs(10);
 /// How long a DaemonSet pod's request waits for a NodeMaintenance to evict the pod before the request is `Blocked`.
-pub const DAEMON_SET_POD_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const DAEMON_SET_POD_AFTER: Duration = Duration::from_secs(30);
 
 /// What blocks the pod's eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Blocked {
+pub(crate) struct Blocked {
     /// The condition's reason.
     pub reason: Reason,
     /// The condition's message.
@@ -36,7 +36,7 @@ pub struct Blocked {
 
 /// The desired state of the condition `Blocked`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BlockedUpdate {
+pub(crate) enum BlockedUpdate {
     /// Leave the stored condition unchanged. A rejected eviction, for example, stays reported until the next attempt.
     Keep,
     /// Nothing blocks the eviction, so the condition must not be True.
@@ -49,8 +49,7 @@ pub enum BlockedUpdate {
 
 impl BlockedUpdate {
     /// Whether applying this update would change the stored condition.
-    #[must_use]
-    pub fn differs_from(&self, stored: Option<&StoredCondition>) -> bool {
+    pub(crate) fn differs_from(&self, stored: Option<&StoredCondition>) -> bool {
         match (self, stored) {
             (Self::Keep, _) | (Self::Clear, None) => false,
             (Self::Clear, Some(_)) | (Self::Set(_) | Self::Copy(_), None) => true,
@@ -65,11 +64,10 @@ impl BlockedUpdate {
 }
 
 /// The desired state of `Blocked`, and when the passing of time alone may change that state.
-pub type TimedBlockedUpdate = (BlockedUpdate, Option<Timestamp>);
+pub(crate) type TimedBlockedUpdate = (BlockedUpdate, Option<Timestamp>);
 
 /// The condition `Blocked` for a terminating pod.
-#[must_use]
-pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate {
+pub(crate) fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate {
     if let Some(node) = &deletion.unready_node {
         let blocked = Blocked {
             reason: Reason::NodeUnreachable,
@@ -106,8 +104,7 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate
 }
 
 /// Converts the active interceptor's condition `InterceptorBlocked` to `Blocked`.
-#[must_use]
-pub fn by_interceptor(reported: &StoredCondition) -> BlockedUpdate {
+pub(crate) fn by_interceptor(reported: &StoredCondition) -> BlockedUpdate {
     let reason = reason::of_interceptor(&reported.reason);
     let (message, since) = (truncate_cause(&reported.message).to_owned(), reported.since);
     match Reason::parse(reason) {
@@ -125,8 +122,7 @@ pub fn by_interceptor(reported: &StoredCondition) -> BlockedUpdate {
 }
 
 /// The condition `Blocked` for an interceptor that has missed its heartbeat deadline under `onFailure: Block`.
-#[must_use]
-pub fn by_failed_interceptor(name: &str, since: Timestamp) -> BlockedUpdate {
+pub(crate) fn by_failed_interceptor(name: &str, since: Timestamp) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorSilent,
         message: format!(
@@ -138,8 +134,7 @@ pub fn by_failed_interceptor(name: &str, since: Timestamp) -> BlockedUpdate {
 }
 
 /// Reports `Blocked` if the active interceptor is overdue with its first heartbeat.
-#[must_use]
-pub fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedBlockedUpdate {
+pub(crate) fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedBlockedUpdate {
     let (None, None, Some(activated_at)) = (active.heartbeat_at, active.completed_at, active.activated_at)
     else {
         return (BlockedUpdate::Clear, None);
@@ -165,8 +160,7 @@ pub fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedB
 /// A DaemonSet pod that a NodeMaintenance can evict is reported only after [`DAEMON_SET_POD_AFTER`], because that eviction
 /// usually comes soon. Such a pod is not reported once the active interceptor has sent a heartbeat, because the interceptor then
 /// reports its own state.
-#[must_use]
-pub fn by_exemption(
+pub(crate) fn by_exemption(
     exemption: EvictionExemption,
     active: &InterceptorState,
     now: Timestamp,
@@ -196,8 +190,7 @@ pub fn by_exemption(
 
 /// The condition `Blocked` for a pod that is not terminating, although its eviction at `attempt` was accepted or has an unknown
 /// result.
-#[must_use]
-pub fn by_missing_deletion(
+pub(crate) fn by_missing_deletion(
     attempt: Timestamp,
     stored: Option<&StoredCondition>,
     now: Timestamp,
@@ -221,8 +214,7 @@ pub fn by_missing_deletion(
 }
 
 /// The condition `Blocked` for a request that was restored from a backup.
-#[must_use]
-pub fn by_restore(now: Timestamp) -> BlockedUpdate {
+pub(crate) fn by_restore(now: Timestamp) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
         reason: Reason::Restored,
         message: format!(
@@ -233,8 +225,11 @@ pub fn by_restore(now: Timestamp) -> BlockedUpdate {
 }
 
 /// The condition `Blocked` for a pod whose interceptors are unknown, as when an EvictionInterceptor cannot be evaluated.
-#[must_use]
-pub fn by_rule(cause: &impl ToString, stored: Option<&StoredCondition>, now: Timestamp) -> BlockedUpdate {
+pub(crate) fn by_rule(
+    cause: &impl ToString,
+    stored: Option<&StoredCondition>,
+    now: Timestamp,
+) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorRule,
         message: cause.to_string(),
@@ -244,8 +239,7 @@ pub fn by_rule(cause: &impl ToString, stored: Option<&StoredCondition>, now: Tim
 
 /// The condition `Blocked` for a pod that declares an interceptor in a way that cannot be parsed. Between `since` and
 /// `until`, the eviction waits for a user to correct the declaration.
-#[must_use]
-pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> BlockedUpdate {
+pub(crate) fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorAnnotation,
         message: format!(

@@ -34,7 +34,7 @@ const BURST: u32 = 50;
 
 /// The broker's answer to a request that wants to attempt its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AttemptPermission {
+pub(crate) enum AttemptPermission {
     /// The request may attempt its eviction now. [`PdbBroker::settle`] must follow.
     Now,
     /// The request must wait until this time, unless the broker wakes it earlier.
@@ -43,7 +43,7 @@ pub enum AttemptPermission {
 
 /// How an eviction attempt that the broker has granted ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AttemptResult {
+pub(crate) enum AttemptResult {
     /// The attempt has used one allowed disruption: the eviction was accepted, or the pod was set unready in preparation for its
     /// eviction.
     Used,
@@ -56,7 +56,7 @@ pub enum AttemptResult {
 
 /// The queues of the requests that wait for each PDB.
 #[derive(Debug, Default)]
-pub struct PdbBroker {
+pub(crate) struct PdbBroker {
     state: Mutex<State>,
 }
 
@@ -115,13 +115,13 @@ impl PdbWaiters {
 
 impl PdbBroker {
     /// Adds the request to the end of the PDB's queue, unless it already waits for this PDB or has a grant from it.
-    pub fn wait(&self, budget: &ObjectKey, request: &ObjectKey) {
+    pub(crate) fn wait(&self, budget: &ObjectKey, request: &ObjectKey) {
         lock(&self.state).enqueue(budget, request);
     }
 
     /// Decides whether the request may attempt its eviction now, and queues it otherwise. `allowed` is how many disruptions the
     /// PDB allows now. Also returns the other requests that got a grant, which must be reconciled.
-    pub fn admit(
+    pub(crate) fn admit(
         &self,
         budget: &ObjectKey,
         request: &ObjectKey,
@@ -165,7 +165,7 @@ impl PdbBroker {
     }
 
     /// Records how a granted attempt ended, and does nothing if the request has no grant. Returns the requests to reconcile.
-    pub fn settle(&self, request: &ObjectKey, result: AttemptResult) -> Vec<ObjectKey> {
+    pub(crate) fn settle(&self, request: &ObjectKey, result: AttemptResult) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let state = &mut *state;
         let Some((budget, _)) = state.requests.get(request).cloned() else {
@@ -196,14 +196,14 @@ impl PdbBroker {
     }
 
     /// Removes a request that does not wait any more. Returns the requests to reconcile.
-    pub fn forget(&self, request: &ObjectKey) -> Vec<ObjectKey> {
+    pub(crate) fn forget(&self, request: &ObjectKey) -> Vec<ObjectKey> {
         let woken = self.settle(request, AttemptResult::Unused);
         lock(&self.state).leave(request);
         woken
     }
 
     /// Records that a PDB has changed, and now allows `allowed` disruptions. Returns the requests to reconcile.
-    pub fn changed(&self, budget: &ObjectKey, allowed: u32) -> Vec<ObjectKey> {
+    pub(crate) fn changed(&self, budget: &ObjectKey, allowed: u32) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let Some(waiters) = state.budgets.get_mut(budget) else {
             return Vec::new();

@@ -2,8 +2,7 @@
 
 /// A PDB that selects the pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Budget {
-    /// Its name.
+pub(crate) struct Budget {
     pub name: String,
     /// Its resource version.
     pub version: String,
@@ -27,7 +26,7 @@ pub struct Budget {
 
 /// What is known about the PDBs of a pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KnownBudgets<'a> {
+pub(crate) struct KnownBudgets<'a> {
     /// The PDBs that select the pod.
     pub budgets: &'a [Budget],
     /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty or may be outdated.
@@ -36,8 +35,7 @@ pub struct KnownBudgets<'a> {
 
 impl Budget {
     /// How many disruptions the PDB allows now. Zero while its status is behind its spec.
-    #[must_use]
-    pub fn allowed_disruptions(&self) -> u32 {
+    pub(crate) fn allowed_disruptions(&self) -> u32 {
         if self.is_observed {
             u32::try_from(self.disruptions_allowed).unwrap_or_default()
         } else {

@@ -46,7 +46,7 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The condition and reason of a finished request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FinishReason {
+pub(crate) enum FinishReason {
     /// Evicted: the pod was deleted.
     PodDeleted,
     /// Evicted: the pod's phase is Succeeded or Failed.
@@ -59,7 +59,7 @@ pub enum FinishReason {
 
 /// Why the next interceptor is activated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ActivationReason {
+pub(crate) enum ActivationReason {
     /// The previous interceptor has completed.
     PreviousCompleted,
     /// A requester's deadline has passed, so the request skips ahead to the interceptor that evicts the pod.
@@ -77,7 +77,7 @@ pub enum ActivationReason {
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Nothing until the next change or deadline.
     Wait,
     /// Delete the request, whose TTL has passed.
@@ -139,8 +139,7 @@ pub enum Step {
 impl Step {
     /// The step that writes the `gave-up` annotation. Its value, `names`, lists the interceptors that have failed or timed out,
     /// separated by commas.
-    #[must_use]
-    pub fn recording_give_up(names: String) -> Self {
+    pub(crate) fn recording_give_up(names: String) -> Self {
         Self::CopyLabels {
             labels: LabelChanges::new(),
             annotations: [(GAVE_UP_ANNOTATION.to_owned(), names)].into(),
@@ -148,8 +147,7 @@ impl Step {
     }
 
     /// Whether an eviction follows.
-    #[must_use]
-    pub const fn evicts(&self) -> bool {
+    pub(crate) const fn evicts(&self) -> bool {
         matches!(
             self,
             Self::Initialize { evict: true, .. } | Self::Activate { evict: true, .. } | Self::Evict { .. }
@@ -157,8 +155,7 @@ impl Step {
     }
 
     /// The same step without its eviction. Returns `None` unless the step also activates an interceptor.
-    #[must_use]
-    pub fn without_eviction(mut self) -> Option<Self> {
+    pub(crate) fn without_eviction(mut self) -> Option<Self> {
         match &mut self {
             Self::Initialize { evict, .. } | Self::Activate { evict, .. } => *evict = false,
             _ => return None,
@@ -169,7 +166,7 @@ impl Step {
 
 /// A Warning Event to publish along with the step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RequestWarning {
+pub(crate) enum RequestWarning {
     /// The active interceptor has sent no heartbeat since its activation, or blocks the request after a missed one.
     Unresponsive(String),
     /// Faults in the pod's declarations of interceptors.
@@ -180,7 +177,7 @@ pub enum RequestWarning {
 
 /// The output of a decision.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Decision {
+pub(crate) struct Decision {
     /// What to do next.
     pub step: Step,
     /// When to decide again, even if no watched object changes.
@@ -256,8 +253,7 @@ impl DecisionWithBlocked {
 
 /// The next step of the request. `default_ttl` applies to a finished request whose `Request::ttl` is `None`; zero keeps such a
 /// request for ever.
-#[must_use]
-pub fn decide(snapshot: &Snapshot<'_>, default_ttl: Duration) -> Decision {
+pub(crate) fn decide(snapshot: &Snapshot<'_>, default_ttl: Duration) -> Decision {
     let request = snapshot.request;
     if let Some(finished_at) = request.finished_at {
         if request.is_aborted && request.has_requesters {

@@ -12,7 +12,7 @@ const MAX_PODS: usize = 10_000;
 
 /// The UIDs of pods that are gone. A new pod never gets the UID of an earlier one.
 #[derive(Debug, Default)]
-pub struct GonePods(Mutex<Uids>);
+pub(crate) struct GonePods(Mutex<Uids>);
 
 #[derive(Debug, Default)]
 struct Uids {
@@ -26,20 +26,19 @@ impl GonePods {
     ///
     /// Do not call this for a pod that is merely missing from a list. kube-apiserver may serve a stale list, and a request that
     /// has reported its pod as gone cannot take that back.
-    pub fn deleted(&self, pod: &Pod) {
+    pub(crate) fn deleted(&self, pod: &Pod) {
         if !pod.uid().is_empty() {
             lock(&self.0).insert(pod.uid().into());
         }
     }
 
     /// Records that the pod exists. A deleted pod can come back when the cluster is restored from a backup.
-    pub fn exists(&self, pod: &Pod) {
+    pub(crate) fn exists(&self, pod: &Pod) {
         lock(&self.0).known.remove(pod.uid());
     }
 
     /// Whether the pod with this UID is known to be gone.
-    #[must_use]
-    pub fn contains(&self, uid: &str) -> bool {
+    pub(crate) fn contains(&self, uid: &str) -> bool {
         lock(&self.0).known.contains(uid)
     }
 }

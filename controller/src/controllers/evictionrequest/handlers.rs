@@ -20,7 +20,7 @@ use crate::runtime::work_queue::WorkQueue;
 
 /// Adds the handlers that queue a request after a change of the request, of its pod, or of what blocks it. They also keep
 /// `gone_pods` and `writes` up to date.
-pub fn add_handlers(
+pub(crate) fn add_handlers(
     informers: &mut Informers,
     stores: &Stores,
     queue: &Arc<WorkQueue<ObjectKey>>,

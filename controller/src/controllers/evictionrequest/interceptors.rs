@@ -14,7 +14,7 @@ use drydock_client::evictionrequest::{
 use drydock_connect::objects::{Api, is_placeholder};
 use drydock_drain::hooks::calls_or_runs_job;
 use drydock_machinery::interceptors::{Declarations, declares_interceptors, is_misspelled_key, resolve};
-pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
+pub(crate) use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use kube::api::ListParams;
 use kube::{Client, ResourceExt};
@@ -35,7 +35,7 @@ const WORKLOAD_INTERCEPTORS: [&str; 4] = [
 ];
 
 /// An interceptor that is built into Drydock's controller or its node agent, and can apply to pods that do not declare it.
-pub trait BuiltInInterceptor: Send + Sync + Debug {
+pub(crate) trait BuiltInInterceptor: Send + Sync + Debug {
     /// Its name, priority and role.
     fn declaration(&self) -> RuleSource<'static>;
 
@@ -51,7 +51,7 @@ pub trait BuiltInInterceptor: Send + Sync + Debug {
 
 /// A pod's interceptors from all sources, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct InterceptorOrder {
+pub(crate) struct InterceptorOrder {
     /// The interceptors in the order of their activation, normally ending with the one that calls the eviction API.
     pub names: Vec<String>,
     /// Faults that are reported but do not delay the request, such as an invalid priority or a missing permission to read hooks.
@@ -66,7 +66,7 @@ pub struct InterceptorOrder {
 
 /// Why there is no order of interceptors.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OrderError {
+pub(crate) enum OrderError {
     /// The pod has more interceptors than an EvictionRequest can list.
     TooMany(TooManyInterceptors),
     /// An EvictionInterceptor cannot be evaluated, so it is unknown whether its interceptor applies to the pod.
@@ -88,19 +88,19 @@ struct HookInterceptor {
 
 /// Orders the interceptors of pods.
 #[derive(Debug, Default)]
-pub struct InterceptorOrderer {
+pub(crate) struct InterceptorOrderer {
     built_in: Mutex<Vec<Arc<dyn BuiltInInterceptor>>>,
     clients: OnceLock<Clients>,
 }
 
 impl InterceptorOrderer {
     /// Adds a built-in interceptor that is turned on.
-    pub fn add(&self, source: Arc<dyn BuiltInInterceptor>) {
+    pub(crate) fn add(&self, source: Arc<dyn BuiltInInterceptor>) {
         lock(&self.built_in).push(source);
     }
 
     /// Sets the clients with which hooks are listed directly until their watch has synced.
-    pub fn list_hooks_with(&self, clients: Clients) {
+    pub(crate) fn list_hooks_with(&self, clients: Clients) {
         self.clients.get_or_init(|| clients);
     }
 
@@ -140,8 +140,7 @@ impl InterceptorOrderer {
     }
 
     /// Whether this is a built-in interceptor that is turned off.
-    #[must_use]
-    pub fn is_off(&self, name: &str) -> bool {
+    pub(crate) fn is_off(&self, name: &str) -> bool {
         WORKLOAD_INTERCEPTORS.contains(&name)
             && !lock(&self.built_in)
                 .iter()
@@ -154,7 +153,7 @@ impl InterceptorOrderer {
     ///
     /// [`Error`] if an API read fails. The full pod is read for rules with CEL conditions, and the hooks are listed while their
     /// watch has not synced.
-    pub async fn order_of(
+    pub(crate) async fn order_of(
         &self,
         rules: &InterceptorRuleCache,
         stores: &Stores,
@@ -210,11 +209,7 @@ impl InterceptorOrderer {
     /// While a watch of workloads may be behind, this also reads the pod's owners that the caches lack. The result is
     /// [`OrderError::UnlistedOwner`] if that read fails. The same goes if the read finds an owner, and the order has a workload
     /// interceptor, which needs that owner in the cache, and while the first list of an owner's kind is in progress.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::order_of`].
-    pub async fn order_to_store(
+    pub(crate) async fn order_to_store(
         &self,
         rules: &InterceptorRuleCache,
         stores: &Stores,
@@ -263,14 +258,12 @@ impl InterceptorOrderer {
 }
 
 /// Whether the pod's spec or annotations name this interceptor.
-#[must_use]
-pub fn is_named(pod: &Pod, name: &str) -> bool {
+pub(crate) fn is_named(pod: &Pod, name: &str) -> bool {
     declarations(pod).names(name)
 }
 
 /// Whether the pod's spec or annotations name any interceptor, or try to. A responder counts only if it is built in.
-#[must_use]
-pub fn names_any(pod: &Pod) -> bool {
+pub(crate) fn names_any(pod: &Pod) -> bool {
     let mut declared = declarations(pod);
     declared.keep_responders(|_| false);
     let mut keys = declared.annotations.keys();
@@ -280,8 +273,7 @@ pub fn names_any(pod: &Pod) -> bool {
 }
 
 /// The interceptors that the pod has by its spec and annotations alone.
-#[must_use]
-pub fn declared_names(stores: &Stores, allowed: &AllowedNames, pod: &Pod) -> Vec<String> {
+pub(crate) fn declared_names(stores: &Stores, allowed: &AllowedNames, pod: &Pod) -> Vec<String> {
     let mut declared = declarations(pod);
     declared.keep_responders(|name| is_registered(stores, name));
     let interceptors = resolve(&declared, &[], allowed).interceptors;

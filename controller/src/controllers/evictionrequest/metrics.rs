@@ -12,7 +12,7 @@ use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose};
 
 /// The counters of the evictionrequest controller. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct RequestMetrics {
+pub(crate) struct RequestMetrics {
     evictions: Family<Label, PlainCounter>,
 }
 
@@ -47,7 +47,7 @@ impl MetricSet for RequestMetrics {
 impl RequestMetrics {
     /// Counts an attempt to evict or directly delete a pod, by its result: `accepted`, `budget`, `refused`, `throttled`, or
     /// `failed` when the call ended without a verdict, such as by a timeout.
-    pub fn count_eviction(&self, result: &'static str) {
+    pub(crate) fn count_eviction(&self, result: &'static str) {
         self.evictions
             .get_or_create(&[("result", result.to_owned())])
             .0

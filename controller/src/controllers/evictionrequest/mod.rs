@@ -10,27 +10,27 @@
 //!                                                      └────── next deadline ──────┘
 //! ```
 
-pub mod act;
+pub(crate) mod act;
 mod announcements;
-pub mod attempts;
-pub mod blocked;
-pub mod broker;
-pub mod budget;
+pub(crate) mod attempts;
+pub(crate) mod blocked;
+pub(crate) mod broker;
+pub(crate) mod budget;
 mod cause;
-pub mod decide;
-pub mod gone_pods;
-pub mod handlers;
-pub mod interceptors;
-pub mod metrics;
-pub mod native;
-pub mod observe;
-pub mod refusal;
-pub mod register;
-pub mod snapshot;
-pub mod status;
+pub(crate) mod decide;
+pub(crate) mod gone_pods;
+pub(crate) mod handlers;
+pub(crate) mod interceptors;
+pub(crate) mod metrics;
+pub(crate) mod native;
+pub(crate) mod observe;
+pub(crate) mod refusal;
+pub(crate) mod register;
+pub(crate) mod snapshot;
+pub(crate) mod status;
 mod suspension;
-pub mod undelivered_writes;
-pub mod unready;
+pub(crate) mod undelivered_writes;
+pub(crate) mod unready;
 mod unready_deletions;
 
 use std::collections::HashMap;
@@ -74,7 +74,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
 /// What a controller is configured with.
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// The names that interceptors may have although they are reserved.
     pub allowed: AllowedNames,
     /// How long finished requests without a TTL are kept; zero keeps them for ever. A canceled request from which Drydock has
@@ -93,7 +93,7 @@ pub struct Options {
 
 /// The evictionrequest controller.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     observer: Observer,
     writer: RequestWriter,
@@ -119,8 +119,7 @@ enum StepResult {
 impl Controller {
     /// Creates a controller. It adds the requests that the broker wakes to `queue`. [`handlers::add_handlers`] must be given the
     /// same `gone_pods` and `writes`, to keep them up to date.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         rules: Arc<InterceptorRuleCache>,
         options: Options,
@@ -144,7 +143,7 @@ impl Controller {
     }
 
     /// Reconciles one request.
-    pub async fn reconcile(&self, key: ObjectKey) -> Outcome {
+    pub(crate) async fn reconcile(&self, key: ObjectKey) -> Outcome {
         match self.take_steps(&key).await {
             Ok(outcome) => outcome,
             Err(error) if error.is_not_found() => Outcome::Wait(None),

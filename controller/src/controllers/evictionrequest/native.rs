@@ -16,8 +16,7 @@ use crate::cache::pod::Pod;
 
 /// Whether this user is the eviction controller of Kubernetes 1.38. kube-controller-manager's own user counts, because none of
 /// its other controllers calls the eviction API.
-#[must_use]
-pub fn is_native_evictor(user: &str) -> bool {
+pub(crate) fn is_native_evictor(user: &str) -> bool {
     [
         "system:serviceaccount:kube-system:imperative-eviction-responder-controller",
         "system:kube-controller-manager",

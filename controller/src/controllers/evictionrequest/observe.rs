@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_connect::objects::{Api, is_placeholder};
-pub use drydock_drain::budgets::selector_of;
+pub(crate) use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
 use drydock_drain::interceptors::heartbeat_policies;
 use drydock_drain::node_drain::deadlines;
@@ -58,8 +58,7 @@ fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> CallerDepend
 
 /// The state of one request, for [`mod@super::decide`].
 #[derive(Debug)]
-pub struct ObservedRequest {
-    /// The request.
+pub(crate) struct ObservedRequest {
     pub request: Request,
     /// Its pod, reduced to what decisions read.
     pub target: Target,
@@ -71,7 +70,7 @@ pub struct ObservedRequest {
 
 /// Reads the state of requests from the stores, and from the API where the stores may be stale.
 #[derive(Debug)]
-pub struct Observer {
+pub(crate) struct Observer {
     context: Arc<Context>,
     rules: Arc<InterceptorRuleCache>,
     options: Options,
@@ -85,8 +84,7 @@ pub struct Observer {
 
 impl Observer {
     /// Creates an observer.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         rules: Arc<InterceptorRuleCache>,
         options: Options,
@@ -106,7 +104,7 @@ impl Observer {
     /// # Errors
     ///
     /// [`Error`] if an API call fails.
-    pub async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
+    pub(crate) async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
         let rules = self.context.stores.interceptors.all();
         let mut model = status::to_model(request, &heartbeat_policies(rules.iter().map(Arc::as_ref)));
         let reference = request.spec.target.pod.clone().unwrap_or_default();
@@ -252,7 +250,7 @@ impl Observer {
     }
 
     /// Forgets the result of the last check of the request's labels.
-    pub fn forget(&self, key: &ObjectKey) {
+    pub(crate) fn forget(&self, key: &ObjectKey) {
         lock(&self.foreign_labels).remove(key);
     }
 
@@ -311,8 +309,7 @@ impl Observer {
 }
 
 /// Reduces a PDB to what the decisions about this pod need.
-#[must_use]
-pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
+pub(crate) fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
     let status = budget.status.clone().unwrap_or_default();
     let number = Option::unwrap_or_default;
     let (healthy, desired_healthy) = (number(status.current_healthy), number(status.desired_healthy));
@@ -334,7 +331,6 @@ pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
 }
 
 /// Whether a PDB's selector matches the pod. `None` matches no pod.
-#[must_use]
-pub fn selects(selector: Option<&Selector>, pod: &Pod) -> bool {
+pub(crate) fn selects(selector: Option<&Selector>, pod: &Pod) -> bool {
     selector.is_some_and(|selector| selector.matches(|key| pod.labels().get(key).map(String::as_str)))
 }

@@ -19,7 +19,7 @@ const MAX_CAUSE_BYTES: usize = 1024;
 /// Why a pod was not evicted or deleted: kube-apiserver refused, an API call failed, or the controller's own check found that a
 /// PDB cannot spare the pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// The reason for the EvictionRequest's condition `Blocked`.
     pub reason: Reason,
     /// The message of the condition `Blocked`. It can say more than `cause`, such as how many healthy pods a PDB requires.
@@ -34,8 +34,7 @@ pub struct Refusal {
 
 impl Refusal {
     /// Classifies the error of an eviction call, given the pod's PDBs.
-    #[must_use]
-    pub fn from_error(error: &Error, known: KnownBudgets<'_>) -> Self {
+    pub(crate) fn from_error(error: &Error, known: KnownBudgets<'_>) -> Self {
         let Some(status) = error.status() else {
             let cause = error.cause().map(|cause| format!(": {cause}"));
             let text = format!("{error}{}", cause.unwrap_or_default());
@@ -72,8 +71,7 @@ impl Refusal {
     }
 
     /// Builds a refusal by this PDB without calling the eviction API. The caller has found that the PDB cannot spare the pod.
-    #[must_use]
-    pub fn by_budget(budget: &Budget) -> Self {
+    pub(crate) fn by_budget(budget: &Budget) -> Self {
         let known = KnownBudgets {
             budgets: std::slice::from_ref(budget),
             unwatched: None,
@@ -171,8 +169,7 @@ impl Refusal {
     }
 
     /// The status message for the interceptor that calls the eviction API, after this many failed attempts.
-    #[must_use]
-    pub fn interceptor_message(&self, retries: i32) -> String {
+    pub(crate) fn interceptor_message(&self, retries: i32) -> String {
         rejection::message(&self.cause, retries, MAX_MESSAGE_BYTES)
     }
 }

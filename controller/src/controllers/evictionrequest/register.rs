@@ -28,7 +28,7 @@ const MAX_UNREADY_DELAY: Duration = Duration::from_secs(5);
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// How long a finished eviction request is kept if it sets no ttlSecondsAfterFinished; 0 keeps it forever. A canceled request
     /// that Drydock had requested may be deleted after a minute.
     #[arg(

@@ -18,8 +18,7 @@ use crate::runtime::conditions::whole_seconds;
 
 /// The input of a decision.
 #[derive(Debug)]
-pub struct Snapshot<'a> {
-    /// The request.
+pub(crate) struct Snapshot<'a> {
     pub request: &'a Request,
     /// Its pod.
     pub target: &'a Target,
@@ -36,8 +35,7 @@ pub struct Snapshot<'a> {
 impl Snapshot<'_> {
     /// When the last eviction attempt ended or, if that is unknown, began, in whole seconds. The end is preferred because the
     /// pod's deletion becomes overdue a fixed time later, and a slow call would use up that time.
-    #[must_use]
-    pub fn last_attempt_at(&self) -> Option<Timestamp> {
+    pub(crate) fn last_attempt_at(&self) -> Option<Timestamp> {
         let began = self.request.last_attempt_at?;
         let ended = self.attempt.map(|attempt| whole_seconds(attempt.ended_at).0);
         ended.max(Some(began))
@@ -46,7 +44,7 @@ impl Snapshot<'_> {
 
 /// The stored request.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Request {
+pub(crate) struct Request {
     /// When it was created.
     pub created_at: Timestamp,
     /// Whether the request has a deletion timestamp, which stops the eviction. False while the older Evacuation API's finalizer
@@ -105,7 +103,7 @@ pub struct Request {
 /// for example after an interceptor has failed. This applies only if the bridge is the only requester, and the caller is a
 /// program that retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CallerDependency {
+pub(crate) struct CallerDependency {
     /// Whether the next interceptor has to wait for the caller's next attempt. `DAEMON_SET_INTERCEPTOR` and
     /// `IMPERATIVE_EVICTION`, which only evict the pod, are activated regardless.
     pub is_awaited: bool,
@@ -120,21 +118,19 @@ pub struct CallerDependency {
 
 impl Request {
     /// Whether a requester's deadline has passed.
-    #[must_use]
-    pub fn is_past_deadline(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_past_deadline(&self, now: Timestamp) -> bool {
         self.deadline.is_some_and(|at| at <= now)
     }
 
     /// Whether the pod is to be deleted instead of evicted.
-    #[must_use]
-    pub fn ignores_budgets(&self, now: Timestamp) -> bool {
+    pub(crate) fn ignores_budgets(&self, now: Timestamp) -> bool {
         self.ignore_budgets_after.is_some_and(|at| at <= now)
     }
 }
 
 /// Why a request must not proceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Suspension {
+pub(crate) enum Suspension {
     /// The request was restored from a backup, and no user has confirmed it yet.
     Restored,
     /// The reason for the eviction is gone, so the request's only requester is about to withdraw. For example, a user has
@@ -144,8 +140,7 @@ pub enum Suspension {
 
 /// A stored condition whose status is True: `Blocked` or `InterceptorBlocked`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoredCondition {
-    /// Its reason.
+pub(crate) struct StoredCondition {
     pub reason: String,
     /// Its message.
     pub message: String,
@@ -155,8 +150,7 @@ pub struct StoredCondition {
 
 /// An interceptor of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct InterceptorState {
-    /// Its name.
+pub(crate) struct InterceptorState {
     pub name: String,
     /// When it was activated.
     pub activated_at: Option<Timestamp>,
@@ -172,7 +166,7 @@ pub struct InterceptorState {
 
 /// The pod that the request names, in its current state.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Target {
+pub(crate) enum Target {
     /// There is no pod of this name. Also used for a finished request, whose pod is not looked up.
     Absent {
         /// The pod name in the request.
@@ -189,8 +183,7 @@ pub enum Target {
 
 /// A pod that exists.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct TargetPod {
-    /// Its name.
+pub(crate) struct TargetPod {
     pub name: String,
     /// Whether its phase is Succeeded or Failed.
     pub is_terminal: bool,
@@ -210,8 +203,7 @@ pub struct TargetPod {
 
 impl TargetPod {
     /// What is known about the pod's PDBs.
-    #[must_use]
-    pub fn known_budgets(&self) -> KnownBudgets<'_> {
+    pub(crate) fn known_budgets(&self) -> KnownBudgets<'_> {
         KnownBudgets {
             budgets: &self.budgets,
             unwatched: self.unwatched_budgets.as_deref(),
@@ -221,7 +213,7 @@ impl TargetPod {
 
 /// The state of a terminating pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PodDeletion {
+pub(crate) struct PodDeletion {
     /// When its grace period ends.
     pub ends_at: Timestamp,
     /// The finalizers that must be removed before the pod disappears.
@@ -232,7 +224,8 @@ pub struct PodDeletion {
 
 /// Why this controller never calls the eviction API for a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EvictionExemption {
+#[expect(clippy::enum_variant_names, reason = "the terms of Kubernetes")]
+pub(crate) enum EvictionExemption {
     /// The pod's DaemonSet would create it again.
     DaemonSetPod,
     /// A DaemonSet pod that tolerates the taint which a maintenance puts on its node, and has not opted in to Drydock's
@@ -244,8 +237,7 @@ pub enum EvictionExemption {
 
 impl EvictionExemption {
     /// The message that the request's status shows for such a pod.
-    #[must_use]
-    pub const fn message(self) -> &'static str {
+    pub(crate) const fn message(self) -> &'static str {
         match self {
             Self::DaemonSetPod => {
                 "blocked: pods of DaemonSets are evicted only by a NodeMaintenance that drains their node"
@@ -260,7 +252,7 @@ impl EvictionExemption {
 
 /// This process's last attempt to evict a request's pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LastEvictionAttempt {
+pub(crate) struct LastEvictionAttempt {
     /// The pod's PDBs at the time of the attempt. After a rejection by a PDB, a change of these PDBs can allow a retry before the
     /// backoff ends.
     pub budgets: Vec<Budget>,

@@ -31,8 +31,7 @@ const PROGRESSING: &str = "Nothing is known to block the eviction.";
 
 /// Converts the API object to the input of a decision. `policies` has what EvictionInterceptors say about missed heartbeats,
 /// by interceptor.
-#[must_use]
-pub fn to_model<S: std::hash::BuildHasher>(
+pub(crate) fn to_model<S: std::hash::BuildHasher>(
     request: &EvictionRequest,
     policies: &HashMap<String, HeartbeatPolicy, S>,
 ) -> Request {
@@ -112,8 +111,11 @@ fn stored_condition(status: &EvictionRequestStatus, type_: &str) -> Option<Store
 
 /// The status after the step; `None` if the step does not write the status, or if the status lacks the interceptor that the step
 /// changes. If an eviction follows, the status also records the time of that attempt.
-#[must_use]
-pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Option<EvictionRequestStatus> {
+pub(crate) fn after_step(
+    request: &EvictionRequest,
+    step: &Step,
+    now: Timestamp,
+) -> Option<EvictionRequestStatus> {
     let mut status = with_observed_generation(request);
     let at = whole_seconds(now);
     match step {
@@ -199,7 +201,7 @@ fn deactivate(status: &mut EvictionRequestStatus) {
 ///
 /// Also sets the condition `JOB_RUNNING`, which tells [`end_hook_job`] to allow canceling again. Does nothing if canceling is
 /// already forbidden, so that the end of the Job does not lift another interceptor's prohibition.
-pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
+pub(crate) fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
     if !status.is_cancellation_forbidden() {
         let message = format!("The request cannot be canceled while Job {job} runs.");
         let running = condition(JOB_RUNNING, true, "Running", &message, status, whole_seconds(now));
@@ -209,7 +211,7 @@ pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timest
 }
 
 /// Undoes [`begin_hook_job`].
-pub fn end_hook_job(status: &mut EvictionRequestStatus) {
+pub(crate) fn end_hook_job(status: &mut EvictionRequestStatus) {
     if status.is_condition_true(JOB_RUNNING) {
         status
             .conditions
@@ -294,7 +296,7 @@ fn set_blocked(status: &mut EvictionRequestStatus, update: &BlockedUpdate, now: 
 
 /// Appends `cause`, a sentence about why the pod is evicted, to the message of the condition `Blocked` while nothing blocks the
 /// request.
-pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
+pub(crate) fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
     for condition in &mut status.conditions {
         if condition.type_ == BLOCKED && condition.message == PROGRESSING {
             condition.message.push_str(cause);
@@ -303,7 +305,7 @@ pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
 }
 
 /// Appends a sentence about how the pod's eviction went to the message of the condition `Evicted`.
-pub fn add_outcome(status: &mut EvictionRequestStatus, outcome: &PodOutcome) {
+pub(crate) fn add_outcome(status: &mut EvictionRequestStatus, outcome: &PodOutcome) {
     for condition in status.conditions.iter_mut().filter(|one| one.type_ == EVICTED) {
         condition.message = format!("{} {}", condition.message, outcome.sentence());
     }

@@ -11,7 +11,7 @@ use crate::runtime::sync::lock;
 
 /// The written requests that the watch has not delivered yet.
 #[derive(Debug, Default)]
-pub struct UndeliveredWrites(Mutex<HashMap<ObjectKey, WrittenRequest>>);
+pub(crate) struct UndeliveredWrites(Mutex<HashMap<ObjectKey, WrittenRequest>>);
 
 /// A request as this controller last wrote it.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl WrittenRequest {
 
 impl UndeliveredWrites {
     /// Records a write that turned `before` into `latest`. `stored` is the request that the cache has now.
-    pub fn written(
+    pub(crate) fn written(
         &self,
         key: &ObjectKey,
         before: &EvictionRequest,
@@ -58,7 +58,7 @@ impl UndeliveredWrites {
 
     /// Records that the watch has delivered the request. Returns whether that version is this controller's last write, as far as
     /// is known here: the result is false if the watch delivers a write before `written` has recorded it.
-    pub fn delivered(&self, key: &ObjectKey, request: &EvictionRequest) -> bool {
+    pub(crate) fn delivered(&self, key: &ObjectKey, request: &EvictionRequest) -> bool {
         let mut writes = lock(&self.0);
         let Some(written) = writes.get(key).filter(|written| !written.supersedes(request)) else {
             return false;
@@ -70,8 +70,7 @@ impl UndeliveredWrites {
 
     /// The request as this controller last wrote it, if its writes were based on the cached version (`stored`). Otherwise returns
     /// `stored`.
-    #[must_use]
-    pub fn latest(&self, key: &ObjectKey, stored: Arc<EvictionRequest>) -> Arc<EvictionRequest> {
+    pub(crate) fn latest(&self, key: &ObjectKey, stored: Arc<EvictionRequest>) -> Arc<EvictionRequest> {
         match lock(&self.0).get(key) {
             Some(written) if written.supersedes(&stored) => Arc::clone(&written.latest),
             _ => stored,
@@ -79,7 +78,7 @@ impl UndeliveredWrites {
     }
 
     /// Forgets this controller's writes of the request. Call it when the request is gone, or after a write conflict.
-    pub fn forget(&self, key: &ObjectKey) {
+    pub(crate) fn forget(&self, key: &ObjectKey) {
         lock(&self.0).remove(key);
     }
 }

@@ -57,7 +57,7 @@ impl Indexed for Service {
 
 /// The settings for making pods unready before their eviction. Without them, no pod is set unready.
 #[derive(Debug, Clone)]
-pub struct UnreadySettings {
+pub(crate) struct UnreadySettings {
     /// The time between setting a pod unready and evicting it.
     pub delay: Duration,
     /// The Services of the cluster.

@@ -20,11 +20,7 @@ const DRY_RUN: PostParams = PostParams {
 };
 
 /// Checks by dry runs that the Job and its pod would be accepted.
-///
-/// # Errors
-///
-/// [`JobTemplateError`].
-pub async fn dry_run(context: &Context, job: &Job) -> Result<(), JobTemplateError> {
+pub(crate) async fn dry_run(context: &Context, job: &Job) -> Result<(), JobTemplateError> {
     let (host, namespace) = (
         &context.clients.host,
         job.metadata.namespace.as_deref().unwrap_or_default(),

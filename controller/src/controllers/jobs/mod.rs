@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use kube::api::{DeleteParams, ListParams};
 
-pub use self::admission::dry_run;
+pub(crate) use self::admission::dry_run;
 use crate::runtime::api::{self, Error, call};
 
 /// The longest name of a Job. This is the limit of a label value, because the name becomes a label on the Job's pods.
@@ -27,7 +27,7 @@ const MAX_CAUSE_BYTES: usize = 1024;
 
 /// Why no Job can be made from a CronJob.
 #[derive(Debug)]
-pub enum JobTemplateError {
+pub(crate) enum JobTemplateError {
     /// The CronJob cannot be read.
     Unreadable(Error),
     /// The CronJob is not suspended, so it would also run on its schedule.
@@ -41,15 +41,13 @@ pub enum JobTemplateError {
 
 impl JobTemplateError {
     /// Whether a resource quota rejects the pod, so that the pod may be admitted once other pods have ended.
-    #[must_use]
-    pub fn exceeds_quota(&self) -> bool {
+    pub(crate) fn exceeds_quota(&self) -> bool {
         matches!(self, Self::PodRejected(cause) if cause.contains("exceeded quota"))
     }
 
     /// The error as a message for users. `cron_job` names the CronJob in that message. `remedy` is appended if the `Error`
     /// is a 403, as when the controller lacks a permission.
-    #[must_use]
-    pub fn describe(&self, cron_job: &str, remedy: &str) -> String {
+    pub(crate) fn describe(&self, cron_job: &str, remedy: &str) -> String {
         let name = format!("CronJob {cron_job}");
         match self {
             Self::Unreadable(error) => describe(error, &format!("{name} cannot be read"), remedy),
@@ -64,8 +62,7 @@ impl JobTemplateError {
 }
 
 /// The message about a failed call. `remedy` is added if the response is 403, as when the controller lacks a permission.
-#[must_use]
-pub fn describe(error: &Error, what: &str, remedy: &str) -> String {
+pub(crate) fn describe(error: &Error, what: &str, remedy: &str) -> String {
     let message = format!("{what}: {}.", cut(&error.to_string(), MAX_CAUSE_BYTES));
     if error.is_forbidden() && !remedy.is_empty() {
         return format!("{message} {remedy}");
@@ -74,15 +71,13 @@ pub fn describe(error: &Error, what: &str, remedy: &str) -> String {
 }
 
 /// The SHA-256 digest of a text, in hex.
-#[must_use]
-pub fn hex_digest(text: &str) -> String {
+pub(crate) fn hex_digest(text: &str) -> String {
     hex::encode(digest(&SHA256, text.as_bytes()))
 }
 
 /// A Job name made from `stem`, which may be shortened, and a hash of `identity`. The same arguments give the same name, so a
 /// repeated create call cannot make a second Job.
-#[must_use]
-pub fn name(stem: &str, identity: &str) -> String {
+pub(crate) fn name(stem: &str, identity: &str) -> String {
     let mut suffix = hex_digest(identity);
     suffix.truncate(SUFFIX_LENGTH);
     let mut stem = stem.replace('.', "-");
@@ -94,8 +89,7 @@ pub fn name(stem: &str, identity: &str) -> String {
 ///
 /// `rules` filters the template's labels for the Job, because a tool such as Argo CD would prune a Job that has the tool's
 /// tracking labels.
-#[must_use]
-pub fn copy(
+pub(crate) fn copy(
     template: &JobTemplateSpec,
     rules: &RequestLabels,
     labels: BTreeMap<String, String>,
@@ -126,25 +120,19 @@ pub fn copy(
 }
 
 /// The Job's condition of this type, if it is True.
-#[must_use]
-pub fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
+pub(crate) fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
     conditions.find(|one| one.type_ == type_ && one.status == "True")
 }
 
 /// Why a Job has the condition `Failed`.
-#[must_use]
-pub fn cause(failure: &JobCondition) -> &str {
+pub(crate) fn cause(failure: &JobCondition) -> &str {
     let cause = failure.message.as_deref().or(failure.reason.as_deref());
     cause.unwrap_or("no reason is given")
 }
 
 /// The template of a suspended CronJob.
-///
-/// # Errors
-///
-/// [`JobTemplateError`].
-pub async fn template(
+pub(crate) async fn template(
     host: &Client,
     namespace: &str,
     name: &str,
@@ -161,7 +149,7 @@ pub async fn template(
 /// Why the Job with this UID cannot create its pod. A Job has no condition for that, only `FailedCreate` Events. The Events are
 /// needed only to report the problem, so a failure to list them returns `None`.
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/controller/controller_utils.go>
-pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<String> {
+pub(crate) async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<String> {
     let events: Api<Event> = Api::namespaced(host.clone(), namespace);
     let params = ListParams::default().fields(&format!("involvedObject.uid={uid},reason=FailedCreate"));
     let listed = call(events.list(&params)).await;
@@ -175,11 +163,7 @@ pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<
 
 /// Deletes a Job and its pods, which get their grace period. Without a propagation policy, the pods would be orphaned:
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/batch/job/strategy.go>
-///
-/// # Errors
-///
-/// [`Error`].
-pub async fn delete(host: &Client, namespace: &str, name: &str) -> Result<(), Error> {
+pub(crate) async fn delete(host: &Client, namespace: &str, name: &str) -> Result<(), Error> {
     let jobs: Api<Job> = Api::namespaced(host.clone(), namespace);
     let params = DeleteParams::background();
     Box::pin(api::write(&jobs, jobs.delete(name, &params)))

@@ -46,7 +46,7 @@ use crate::runtime::events::{EventContent, node_reference, object_reference};
 use crate::runtime::sync::lock;
 
 use announcements::{content_of, cordon_conflict_event};
-pub use requests::DeletedRequests;
+pub(crate) use requests::DeletedRequests;
 use requests::{MaintenanceRequestWriter, RequestWriteResult};
 
 /// How many calls are in flight at a time.
@@ -78,7 +78,7 @@ impl RoundDeadline {
 
 /// Executes plans.
 #[derive(Debug)]
-pub struct PlanExecutor {
+pub(crate) struct PlanExecutor {
     context: Arc<Context>,
     request_writer: MaintenanceRequestWriter,
     deleted: Arc<DeletedRequests>,
@@ -89,8 +89,7 @@ pub struct PlanExecutor {
 impl PlanExecutor {
     /// Creates an executor. `deleted` has the names of the maintenances' requests that were deleted before they finished; an
     /// informer handler fills it.
-    #[must_use]
-    pub fn new(context: Arc<Context>, deleted: Arc<DeletedRequests>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, deleted: Arc<DeletedRequests>) -> Self {
         Self {
             request_writer: MaintenanceRequestWriter::new(Arc::clone(&context)),
             context,
@@ -101,14 +100,13 @@ impl PlanExecutor {
     }
 
     /// The writes of earlier plans that were rejected.
-    #[must_use]
-    pub fn rejected_writes(&self) -> RejectedWrites {
+    pub(crate) fn rejected_writes(&self) -> RejectedWrites {
         lock(&self.rejected).clone()
     }
 
     /// Executes the plan. A failed write is retried later, and the other writes go on. No eviction is requested for a node whose
     /// write failed. If writes are left, returns the time at which to plan again.
-    pub async fn execute(&self, observed: &ObservedCluster, plan: &Plan) -> Option<Timestamp> {
+    pub(crate) async fn execute(&self, observed: &ObservedCluster, plan: &Plan) -> Option<Timestamp> {
         let begun = self.context.clock.now();
         let round = RoundDeadline {
             until: begun.checked_add(MAX_ROUND).unwrap_or(begun),

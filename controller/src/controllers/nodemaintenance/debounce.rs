@@ -12,11 +12,11 @@ const DELAY: Duration = Duration::from_millis(200);
 
 /// The delay before a plan.
 #[derive(Debug, Default)]
-pub struct Debounce(Notify);
+pub(crate) struct Debounce(Notify);
 
 impl Debounce {
     /// Waits until the next plan is due.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         tokio::select! {
             () = tokio::time::sleep(DELAY) => {}
             () = self.0.notified() => {}
@@ -24,7 +24,7 @@ impl Debounce {
     }
 
     /// Ends the current or the next wait if a maintenance was created or deleted, or its spec or finalizers changed.
-    pub fn changed(&self, change: &Change<NodeMaintenance>) {
+    pub(crate) fn changed(&self, change: &Change<NodeMaintenance>) {
         let is_minor_update = matches!((&change.old, &change.new), (Some(old), Some(new))
             if old.spec == new.spec
                 && old.metadata.deletion_timestamp == new.metadata.deletion_timestamp

@@ -24,7 +24,7 @@ use crate::runtime::sync::lock;
 
 /// The indexes. The change handlers of the informers write them, rounds read them.
 #[derive(Debug, Default)]
-pub struct ClusterIndex {
+pub(crate) struct ClusterIndex {
     indexes: Mutex<Indexes>,
 }
 
@@ -83,7 +83,7 @@ impl Eq for PodByUid {}
 
 /// A copy of what the indexes have for a node, at one version.
 #[derive(Debug, Clone, Default)]
-pub struct NodeContents {
+pub(crate) struct NodeContents {
     /// The node's version in the indexes; zero if they have nothing for the node.
     pub version: u64,
     /// Its pods.
@@ -130,7 +130,7 @@ impl ClusterIndex {
     }
 
     /// Applies the change of a pod.
-    pub fn pod_changed(&self, change: &Change<Pod>) {
+    pub(crate) fn pod_changed(&self, change: &Change<Pod>) {
         let mut indexes = lock(&self.indexes);
         if let Some(old) = &change.old {
             indexes.remove_pod(old);
@@ -141,7 +141,7 @@ impl ClusterIndex {
     }
 
     /// Applies the change of a request.
-    pub fn request_changed(&self, change: &Change<EvictionRequest>) {
+    pub(crate) fn request_changed(&self, change: &Change<EvictionRequest>) {
         let mut indexes = lock(&self.indexes);
         if let Some(old) = &change.old {
             let key = key_of(&**old);
@@ -166,7 +166,7 @@ impl ClusterIndex {
     }
 
     /// Gives a new version to each node with a pod of the namespace, so that those pods are observed again.
-    pub fn namespace_changed(&self, namespace: &str) {
+    pub(crate) fn namespace_changed(&self, namespace: &str) {
         let mut indexes = lock(&self.indexes);
         let has_pods = |node: &NodeEntry| node.pods.iter().any(|pod| pod.namespace() == namespace);
         let names: Vec<String> = indexes
@@ -181,14 +181,12 @@ impl ClusterIndex {
     }
 
     /// The node's version in the indexes; zero if they have nothing for the node.
-    #[must_use]
-    pub fn version_of(&self, node: &str) -> u64 {
+    pub(crate) fn version_of(&self, node: &str) -> u64 {
         lock(&self.indexes).nodes.get(node).map_or(0, |node| node.version)
     }
 
     /// A copy of what the indexes have for the node.
-    #[must_use]
-    pub fn contents_of(&self, node: &str) -> NodeContents {
+    pub(crate) fn contents_of(&self, node: &str) -> NodeContents {
         let indexes = lock(&self.indexes);
         let contents = indexes.nodes.get(node).map(|node| NodeContents {
             version: node.version,
@@ -199,8 +197,7 @@ impl ClusterIndex {
     }
 
     /// The nodes with a pod that has an unfinished request from a maintenance.
-    #[must_use]
-    pub fn nodes_with_requested_pods(&self) -> HashSet<String> {
+    pub(crate) fn nodes_with_requested_pods(&self) -> HashSet<String> {
         let indexes = lock(&self.indexes);
         let nodes = indexes
             .nodes
@@ -210,8 +207,7 @@ impl ClusterIndex {
     }
 
     /// The nodes with a pod for which `predicate` returns true.
-    #[must_use]
-    pub fn nodes_with(&self, predicate: impl Fn(&Pod) -> bool) -> BTreeSet<String> {
+    pub(crate) fn nodes_with(&self, predicate: impl Fn(&Pod) -> bool) -> BTreeSet<String> {
         let indexes = lock(&self.indexes);
         let nodes = indexes
             .nodes
@@ -221,22 +217,12 @@ impl ClusterIndex {
     }
 
     /// The nodes with a pod that can run to completion, and whose do-not-evict annotation or label is still in effect at `now`.
-    #[must_use]
-    pub fn nodes_with_busy_pods(&self, now: Timestamp) -> BTreeSet<String> {
+    pub(crate) fn nodes_with_busy_pods(&self, now: Timestamp) -> BTreeSet<String> {
         let indexes = lock(&self.indexes);
         let pods = indexes.busy.iter().map(|pod| &pod.0);
         pods.filter(|pod| pod.busy().is_some_and(|busy| busy.lasts(now)))
             .filter_map(|pod| pod.spec.node_name.clone())
             .collect()
-    }
-
-    /// The name of the node to which the pod with this UID is bound.
-    #[must_use]
-    pub fn node_of(&self, uid: &str) -> Option<String> {
-        lock(&self.indexes)
-            .pods
-            .get(uid)
-            .and_then(|pod| pod.0.spec.node_name.clone())
     }
 }
 
@@ -400,8 +386,9 @@ mod tests {
         );
         change(on("b", &json!("one")), None);
         assert!(uids("one").is_empty() && lock(&index.indexes).nodes.len() == 1);
-        assert_eq!(index.node_of("c").as_deref(), Some("two"));
-        assert_eq!((index.node_of("b"), index.version_of("one")), (None, 0));
+        assert!(lock(&index.indexes).pods.contains("c"));
+        assert!(!lock(&index.indexes).pods.contains("b"));
+        assert_eq!(index.version_of("one"), 0);
     }
 
     #[test]

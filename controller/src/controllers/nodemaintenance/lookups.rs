@@ -87,7 +87,7 @@ enum Reply {
 
 /// What the interceptors of a protected pod mean for a drain that has not begun. The default stands for an unknown answer too.
 #[derive(Debug, Clone, Default)]
-pub struct PodInterception {
+pub(crate) struct PodInterception {
     /// Whether one of them lifts the protection.
     pub lift: ProtectionLift,
     /// Whether a hook with `spec.wait` applies to the pod.
@@ -96,7 +96,7 @@ pub struct PodInterception {
 
 /// Runs the lookups, and caches their answers.
 #[derive(Debug)]
-pub struct InterceptorLookups {
+pub(crate) struct InterceptorLookups {
     context: Arc<Context>,
     orders: Arc<InterceptorOrderer>,
     rules: Arc<InterceptorRuleCache>,
@@ -107,7 +107,7 @@ pub struct InterceptorLookups {
 
 impl InterceptorLookups {
     /// Lookups that share the caches of this process.
-    pub fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         Self {
             context: Arc::clone(&registry.context),
             orders: registry.shared(),
@@ -119,7 +119,7 @@ impl InterceptorLookups {
 
     /// Lookups that share nothing but the context.
     #[cfg(test)]
-    pub fn of_context(context: Arc<Context>) -> Self {
+    pub(crate) fn of_context(context: Arc<Context>) -> Self {
         Self {
             context,
             orders: Arc::default(),
@@ -144,7 +144,11 @@ impl InterceptorLookups {
     }
 
     /// What the interceptors of these protected pods mean for a drain, by the pod's UID.
-    pub async fn of_protected(&self, pods: &[ObjectKey], now: Timestamp) -> HashMap<String, PodInterception> {
+    pub(crate) async fn of_protected(
+        &self,
+        pods: &[ObjectKey],
+        now: Timestamp,
+    ) -> HashMap<String, PodInterception> {
         let cache = &self.context.stores.pods;
         let pods = pods
             .iter()

@@ -13,7 +13,7 @@ use crate::runtime::metrics::{Counts, Label, MetricSet, registered};
 
 /// The counters of the nodemaintenance controller. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct MaintenanceMetrics {
+pub(crate) struct MaintenanceMetrics {
     requests: Counter,
     repairs: Family<Label, Counter>,
 }
@@ -39,13 +39,13 @@ impl MetricSet for MaintenanceMetrics {
 
 impl MaintenanceMetrics {
     /// Counts an EvictionRequest that a maintenance has created, or has added itself to as a requester.
-    pub fn count_request(&self) {
+    pub(crate) fn count_request(&self) {
         self.requests.inc();
     }
 
     /// Counts a repair. `what` is `finalizer` for a maintenance's lost finalizer, or `record` for a node's lost status
     /// annotation.
-    pub fn count_repair(&self, what: &'static str) {
+    pub(crate) fn count_repair(&self, what: &'static str) {
         self.repairs.get_or_create(&[("what", what.to_owned())]).inc();
     }
 }

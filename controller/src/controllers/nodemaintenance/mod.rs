@@ -5,30 +5,30 @@
 //! observes the caches, computes a plan, confirms the plan's irreversible steps by consistent reads, and executes the plan. A
 //! *request* is an EvictionRequest.
 
-pub mod act;
+pub(crate) mod act;
 mod confirm;
-pub mod debounce;
-pub mod index;
-pub mod lookups;
-pub mod metrics;
-pub mod model;
+pub(crate) mod debounce;
+pub(crate) mod index;
+pub(crate) mod lookups;
+pub(crate) mod metrics;
+pub(crate) mod model;
 mod node_conditions;
 mod nodes;
-pub mod observe;
-pub mod own_pods;
-pub mod plan;
+pub(crate) mod observe;
+pub(crate) mod own_pods;
+pub(crate) mod plan;
 mod reads;
-pub mod register;
-pub mod replacement;
-pub mod request_facts;
-pub mod rollout_jobs;
+pub(crate) mod register;
+pub(crate) mod replacement;
+pub(crate) mod request_facts;
+pub(crate) mod rollout_jobs;
 mod selection;
-pub mod shared;
-pub mod successor;
+pub(crate) mod shared;
+pub(crate) mod successor;
 #[cfg(test)]
 mod tests;
 mod volumes;
-pub mod write_backoff;
+pub(crate) mod write_backoff;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,11 +50,11 @@ use crate::cache::stores::{Informers, Stores};
 use crate::runtime::api::call;
 use crate::runtime::informer::Change;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
-pub use act::DeletedRequests;
+pub(crate) use act::DeletedRequests;
 use act::PlanExecutor;
 use confirm::Confirmer;
 use debounce::Debounce;
-pub use index::ClusterIndex;
+pub(crate) use index::ClusterIndex;
 use lookups::InterceptorLookups;
 use model::Plan;
 use nodes::is_unchanged;
@@ -67,7 +67,7 @@ const SERVER_RETRY: Duration = Duration::from_secs(2);
 
 /// The nodemaintenance controller.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     observer: Arc<Observer>,
     confirmer: Confirmer,
@@ -83,7 +83,7 @@ impl Controller {
     /// # Panics
     ///
     /// Resumes a panic of the planner.
-    pub async fn reconcile(&self) -> Outcome {
+    pub(crate) async fn reconcile(&self) -> Outcome {
         self.debounce.wait().await;
         let own = self.own_pods.read().await;
         let begun = self.context.clock.now();
@@ -165,7 +165,7 @@ impl Controller {
 ///
 /// The handlers also keep `index` up to date. When a maintenance's unfinished request is deleted, a handler adds the request's
 /// name to `deleted`.
-pub fn add_handlers(
+pub(crate) fn add_handlers(
     informers: &mut Informers,
     stores: &Stores,
     queue: &Arc<WorkQueue<()>>,
@@ -268,15 +268,13 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 ///
 /// The DaemonSet interceptor evicts a pod only if this returns `Some`. So the result must agree with the planner, or a drain
 /// would wait for a pod that is never evicted.
-#[must_use]
-pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
+pub(crate) fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
     let node = stores.node_of(pod)?;
     drain_reason_on(stores, &node, pod)
 }
 
 /// As [`drain_reason`], for a pod that need not be bound to the node yet.
-#[must_use]
-pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String> {
+pub(crate) fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String> {
     let record = node_state::record(node)
         .filter(|record| !record.has_own_pods && (record.uses_gate || !record.omits_taint))?;
     let plans: Vec<_> = record

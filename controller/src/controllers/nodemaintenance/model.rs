@@ -23,7 +23,7 @@ use drydock_drain::pods::empty_dirs::EmptyDirs;
 use drydock_drain::pods::{CordonBypass, PodProfile};
 use jiff::Timestamp;
 
-pub use self::event::MaintenanceEvent;
+pub(crate) use self::event::MaintenanceEvent;
 use super::own_pods::decisions::OwnPodDecisions;
 use super::shared::CowArc;
 use super::successor::RecordedEviction;
@@ -31,7 +31,7 @@ use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
 
 /// Whether the static pods that no node agent stops count against the `Drained` condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub enum StaticPods {
+pub(crate) enum StaticPods {
     /// The node counts as drained, and the status reports the static pods.
     #[default]
     Reported,
@@ -41,8 +41,7 @@ pub enum StaticPods {
 
 /// A maintenance.
 #[derive(Debug, Clone, Default)]
-pub struct Maintenance {
-    /// Its name.
+pub(crate) struct Maintenance {
     pub name: String,
     /// Its UID.
     pub uid: String,
@@ -80,7 +79,7 @@ pub struct Maintenance {
 
 /// Whether a maintenance is bound to one Node object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub enum NodeBinding {
+pub(crate) enum NodeBinding {
     /// The maintenance applies to whichever nodes its selector matches.
     #[default]
     Unbound,
@@ -120,7 +119,7 @@ impl NodeBinding {
 
 /// Why a maintenance leaves a selected node alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum SkippedNodeReason {
+pub(crate) enum SkippedNodeReason {
     /// The maintenance was restored from a backup, and the node's record does not name it.
     Restored,
     /// A user has released the node from the maintenance by force.
@@ -203,8 +202,7 @@ pub(super) fn is_drained(status: &NodeMaintenanceStatus) -> bool {
 
 /// A node.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct NodeFacts {
-    /// Its name.
+pub(crate) struct NodeFacts {
     pub name: String,
     /// Its UID.
     pub uid: String,
@@ -243,7 +241,7 @@ impl NodeFacts {
 
 /// Whether external load balancers may send traffic to a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LoadBalancing {
+pub(crate) enum LoadBalancing {
     /// The node is eligible for traffic.
     #[default]
     Target,
@@ -258,7 +256,7 @@ pub enum LoadBalancing {
 
 /// Where the record of a node comes from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum RecordSource {
+pub(crate) enum RecordSource {
     /// The record, if there is one, comes from the node's annotation.
     #[default]
     Annotation,
@@ -270,7 +268,7 @@ pub enum RecordSource {
 
 /// A pod on a node.
 #[derive(Debug, Clone, Default)]
-pub struct PodFacts {
+pub(crate) struct PodFacts {
     /// Its node: an index into [`ClusterState::nodes`].
     pub node: usize,
     /// The `deletionTimestamp` of its namespace. If set, the pod will be deleted with the namespace, so no request is created for
@@ -297,8 +295,7 @@ impl DerefMut for PodFacts {
 /// What the planner knows about a pod, apart from its node and the deletion of its namespace.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct PodProperties {
-    /// Its UID.
+pub(crate) struct PodProperties {
     pub uid: String,
     /// Its namespace.
     pub namespace: String,
@@ -351,8 +348,7 @@ pub struct PodProperties {
 
 /// The controller that owns a pod, in the namespace of the pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PodController {
-    /// Its kind.
+pub(crate) struct PodController {
     pub kind: String,
     /// Its name.
     pub name: String,
@@ -362,8 +358,7 @@ pub struct PodController {
 
 impl PodProperties {
     /// The properties of the pod from which a maintenance's drain plan and options decide how to treat it.
-    #[must_use]
-    pub fn profile(&self) -> PodProfile<'_> {
+    pub(crate) fn profile(&self) -> PodProfile<'_> {
         PodProfile {
             pod_type: self.pod_type,
             priority: self.priority,
@@ -385,8 +380,7 @@ impl PodProperties {
 
 /// The eviction request of a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RequestFacts {
-    /// Its UID.
+pub(crate) struct RequestFacts {
     pub uid: String,
     /// When it was created.
     pub created: Timestamp,
@@ -417,7 +411,7 @@ pub struct RequestFacts {
 
 /// The grace period and the escalation deadlines in one item of a request's `spec.requesters`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RequesterDeadlines {
+pub(crate) struct RequesterDeadlines {
     /// Overrides the pod's grace period.
     pub grace_period_seconds: Option<i64>,
     /// From when interceptors are skipped.
@@ -428,7 +422,7 @@ pub struct RequesterDeadlines {
 
 /// A deletion that finalizers block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BlockedDeletion {
+pub(crate) struct BlockedDeletion {
     /// The request's `deletionTimestamp`.
     pub since: Timestamp,
     /// The request's remaining finalizers.
@@ -437,7 +431,7 @@ pub struct BlockedDeletion {
 
 /// Why writes were rejected when they were last tried.
 #[derive(Debug, Clone, Default)]
-pub struct RejectedWrites {
+pub(crate) struct RejectedWrites {
     /// By the name of the node.
     pub nodes: HashMap<String, RequestObstacle>,
     /// By the UID of the request's pod.
@@ -448,7 +442,7 @@ pub struct RejectedWrites {
 
 /// Why a request does not evict its pod, or why a server rejects a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestObstacle {
+pub(crate) struct RequestObstacle {
     /// When the obstacle arose.
     pub since: Timestamp,
     /// The reason, in one word.
@@ -459,15 +453,14 @@ pub struct RequestObstacle {
 
 impl RequestFacts {
     /// Whether it is unfinished and node maintenances are among the requesters.
-    #[must_use]
-    pub fn is_active_for_maintenance(&self) -> bool {
+    pub(crate) fn is_active_for_maintenance(&self) -> bool {
         self.has_maintenance_requester && self.state == RequestState::Active
     }
 }
 
 /// Whether a request is finished, and how.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum RequestState {
+pub(crate) enum RequestState {
     /// It is not finished.
     #[default]
     Active,
@@ -479,7 +472,7 @@ pub enum RequestState {
 
 /// The input of the planner.
 #[derive(Debug, Clone, Default)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     /// The maintenances to plan, in any order. The other fields have everything that these maintenances depend on.
     pub maintenances: Vec<Maintenance>,
     /// The nodes to plan for.
@@ -536,8 +529,7 @@ impl ClusterState {
 
 /// What to do with the request of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestAction {
-    /// Create it.
+pub(crate) enum RequestAction {
     Create {
         /// If this is `Some` and the pod has a controller, the request gets an annotation that names the pod's node and
         /// controller.
@@ -565,7 +557,7 @@ pub enum RequestAction {
 
 /// What to do with a maintenance.
 #[derive(Debug, Clone, PartialEq)]
-pub enum MaintenanceAction {
+pub(crate) enum MaintenanceAction {
     /// Add the completion finalizer. A new maintenance changes no node until it has the finalizer.
     AddFinalizer {
         /// Whether the maintenance had the finalizer before, and has lost it.
@@ -588,7 +580,7 @@ pub enum MaintenanceAction {
 
 /// A plan's assumption that a node has no pods besides the cached ones. A consistent read must confirm it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EmptyNodeAssumption {
+pub(crate) struct EmptyNodeAssumption {
     /// Whether the plan also relies on the volumes of the node's evicted pods being detached.
     pub includes_volumes: bool,
 }
@@ -596,7 +588,7 @@ pub struct EmptyNodeAssumption {
 /// The output of the planner. Nodes are written first, then requests, then maintenances. Numbers are indexes into the lists of
 /// [`ClusterState`].
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// By node: the assumptions that a consistent read must confirm before the plan is executed.
     pub assumed_empty: BTreeMap<usize, EmptyNodeAssumption>,
     /// Changes of nodes.

@@ -55,8 +55,7 @@ use timer::Timer;
 
 /// Plans the writes that are due now. One change can take several plans: a new maintenance, for example, gets its finalizer in
 /// one plan, and cordons its nodes in a later one.
-#[must_use]
-pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
+pub(crate) fn plan(state: &ClusterState, now: Timestamp) -> Plan {
     let (cluster, timer) = (Cluster::new(state), Timer::new(now));
     let progress = Progress::new(&cluster, &timer);
     let cordon_owners = cordon_owners::find(&cluster);

@@ -15,7 +15,7 @@ use crate::runtime::work_queue::WorkQueue;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Whether a node counts as drained while it runs static pods that no node agent stops.
     #[arg(long, env = "DRYDOCK_STATIC_PODS", value_enum, default_value = "reported")]
     static_pods: StaticPods,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-pub use crate::cache::request::REPLACED_ANNOTATION;
+pub(crate) use crate::cache::request::REPLACED_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
 /// How many requests are replaced one after the other, for one pod during one drain. The count is stored on the request, so it
@@ -11,20 +11,19 @@ use crate::runtime::backoff::backoff;
 ///
 /// Once the drain's deadline for skipping interceptors has passed, a canceled request that did not skip them is replaced despite
 /// this limit.
-pub const MAX_REPLACEMENTS: u32 = 5;
+pub(crate) const MAX_REPLACEMENTS: u32 = 5;
 /// How long a request may be stuck before the maintenance reports it as a blocker.
 ///
 /// A request is stuck if finalizers block its deletion, or if it has the condition `Evicted` although its pod is still running.
 /// In the second case, the drain also waits this long before it replaces the request.
-pub const STUCK_AFTER: Duration = Duration::from_mins(1);
+pub(crate) const STUCK_AFTER: Duration = Duration::from_mins(1);
 /// The backoff before the second replacement of a request.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The upper limit of the backoff between replacements.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
 /// How long to wait after a request has ended before replacing it. `count` is the number of earlier replacements.
-#[must_use]
-pub fn replacement_backoff(count: u32) -> Duration {
+pub(crate) fn replacement_backoff(count: u32) -> Duration {
     if count == 0 {
         return Duration::ZERO;
     }

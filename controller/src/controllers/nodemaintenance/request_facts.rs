@@ -11,8 +11,7 @@ use super::model::{BlockedDeletion, RequestFacts, RequestObstacle, RequestState,
 use super::replacement::REPLACED_ANNOTATION;
 
 /// Whether `spec.requesters` has the entry that all NodeMaintenances share.
-#[must_use]
-pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
+pub(crate) fn has_maintenance_requester(request: &EvictionRequest) -> bool {
     request
         .spec
         .requesters
@@ -22,8 +21,7 @@ pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
 
 /// The index of the entry in `spec.requesters` that gets a drain's deadlines: the maintenances' own, or else the first. The first
 /// is used when the cancellation policy `Forbid` keeps the drain from adding its own entry.
-#[must_use]
-pub fn entry_for_deadlines(request: &EvictionRequest) -> usize {
+pub(crate) fn entry_for_deadlines(request: &EvictionRequest) -> usize {
     let mut requesters = request.spec.requesters.iter();
     requesters
         .position(|one| one.name == NODE_MAINTENANCE_REQUESTER)
@@ -54,8 +52,7 @@ fn obstacle(object: &EvictionRequest) -> Option<RequestObstacle> {
 }
 
 /// The request as the planner sees it. `pod` is the name of the pod whose UID is the request's name.
-#[must_use]
-pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
+pub(crate) fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
     let conditions = object.status.iter().flat_map(|status| &status.conditions);
     let ended = conditions
         .filter(|condition| condition.status == "True")

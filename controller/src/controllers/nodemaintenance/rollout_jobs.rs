@@ -13,8 +13,7 @@ use super::model::Maintenance;
 use crate::cache::pod::Pod;
 
 /// The namespace and the name of the Job that a rollout runs on the node of this maintenance.
-#[must_use]
-pub fn of_maintenance(maintenance: &NodeMaintenance) -> Option<(&str, &str)> {
+pub(crate) fn of_maintenance(maintenance: &NodeMaintenance) -> Option<(&str, &str)> {
     let metadata = &maintenance.metadata;
     metadata.labels.as_ref()?.get(UID_LABEL)?;
     metadata
@@ -25,8 +24,7 @@ pub fn of_maintenance(maintenance: &NodeMaintenance) -> Option<(&str, &str)> {
 }
 
 /// The namespace and the name of the Job that controls the pod.
-#[must_use]
-pub fn of_pod(pod: &Pod) -> Option<(&str, &str)> {
+pub(crate) fn of_pod(pod: &Pod) -> Option<(&str, &str)> {
     let (kind, name) = pod.controller_owner()?;
     (kind == "Job").then(|| (pod.namespace(), name))
 }

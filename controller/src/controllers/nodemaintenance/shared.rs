@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// A value that is cheap to clone. Mutating a shared value copies it first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CowArc<T>(Arc<T>);
+pub(crate) struct CowArc<T>(Arc<T>);
 
 impl<T> From<T> for CowArc<T> {
     fn from(value: T) -> Self {

@@ -12,25 +12,25 @@ use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use crate::cache::request::SUCCESSOR_ANNOTATION;
+pub(crate) use crate::cache::request::SUCCESSOR_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
 /// The TTL, in seconds, with which a drain creates the requests that have the successor annotation.
-pub const KEPT_SECONDS: i32 = 86_400;
+pub(crate) const KEPT_SECONDS: i32 = 86_400;
 /// After this many recreations, a controller is reported as a blocker, and its successors are evicted with a backoff.
-pub const RECREATIONS_UNTIL_BACKOFF: u32 = 3;
+pub(crate) const RECREATIONS_UNTIL_BACKOFF: u32 = 3;
 /// The initial length of the backoff before a successor is evicted.
 const FIRST_PAUSE: Duration = Duration::from_mins(1);
 /// The upper limit of that backoff.
 const LONGEST_PAUSE: Duration = Duration::from_mins(15);
 /// How long the drain waits for a successor to appear after an evicted pod has ended, if the pod's controller may create one. The
 /// node does not count as drained meanwhile.
-pub const SETTLING_TIME: Duration = Duration::from_secs(15);
+pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(15);
 
 /// The value of the successor annotation: the node and the controller of the request's pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The name of the node.
     pub node: String,
     /// The kind of the controller.
@@ -52,7 +52,7 @@ pub struct Origin {
 
 /// The requested eviction of a successor, or of an original pod that may get one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordedEviction {
+pub(crate) struct RecordedEviction {
     /// The pod's node and controller.
     pub origin: Origin,
     /// The pod's namespace.
@@ -65,8 +65,7 @@ pub struct RecordedEviction {
 
 impl RecordedEviction {
     /// The eviction that a request records; `None` if the request lacks a valid successor annotation, or was canceled.
-    #[must_use]
-    pub fn of(request: &EvictionRequest) -> Option<Self> {
+    pub(crate) fn of(request: &EvictionRequest) -> Option<Self> {
         let text = request.metadata.annotations.as_ref()?.get(SUCCESSOR_ANNOTATION)?;
         let evicted = request
             .status
@@ -86,8 +85,7 @@ impl RecordedEviction {
 }
 
 /// The backoff before the next successor's eviction is requested, after `recreations` recreations.
-#[must_use]
-pub fn eviction_backoff(recreations: u32) -> Duration {
+pub(crate) fn eviction_backoff(recreations: u32) -> Duration {
     if recreations < RECREATIONS_UNTIL_BACKOFF {
         return Duration::ZERO;
     }

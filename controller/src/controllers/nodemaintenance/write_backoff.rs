@@ -23,7 +23,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a backoff applies to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum WriteTarget {
+pub(crate) enum WriteTarget {
     /// The node of this name.
     Node(String),
     /// The repair of the node of this name, after another client undid Drydock's change.
@@ -48,7 +48,7 @@ struct TargetBackoff {
 
 /// The backoffs of all write targets, and the rate limit of status writes.
 #[derive(Debug, Default)]
-pub struct WriteBackoff {
+pub(crate) struct WriteBackoff {
     waiting: HashMap<WriteTarget, TargetBackoff>,
     /// When the status of each maintenance was last written.
     statuses: HashMap<String, Timestamp>,
@@ -58,7 +58,7 @@ pub struct WriteBackoff {
 
 impl WriteBackoff {
     /// Drops expired rate limits, and backoffs that have been over for `FORGOTTEN_AFTER`. Call it before executing a plan.
-    pub fn begin(&mut self, now: Timestamp) {
+    pub(crate) fn begin(&mut self, now: Timestamp) {
         let oldest = now.checked_sub(FORGOTTEN_AFTER).unwrap_or(Timestamp::MIN);
         self.waiting.retain(|_, waiting| waiting.until > oldest);
         let recent = now.checked_sub(STATUS_INTERVAL).unwrap_or(Timestamp::MIN);
@@ -67,13 +67,12 @@ impl WriteBackoff {
     }
 
     /// Whether the target may be written now.
-    #[must_use]
-    pub fn is_due(&self, item: &WriteTarget, now: Timestamp) -> bool {
+    pub(crate) fn is_due(&self, item: &WriteTarget, now: Timestamp) -> bool {
         self.waiting.get(item).is_none_or(|waiting| waiting.until <= now)
     }
 
     /// Clears the target's backoff after a successful write.
-    pub fn succeeded(&mut self, item: &WriteTarget) {
+    pub(crate) fn succeeded(&mut self, item: &WriteTarget) {
         self.waiting.remove(item);
     }
 
@@ -81,7 +80,7 @@ impl WriteBackoff {
     ///
     /// Returns the number of repairs so far. Failed repairs count too, except for conflicts. The count is reset once the backoff
     /// has been over for `FORGOTTEN_AFTER`.
-    pub fn repaired(&mut self, item: WriteTarget, now: Timestamp, jitter: f64) -> u32 {
+    pub(crate) fn repaired(&mut self, item: WriteTarget, now: Timestamp, jitter: f64) -> u32 {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(1);
         let delay = backoff(failures, FIRST_RETRY, LONGEST_REPAIR_DELAY, jitter);
@@ -92,7 +91,7 @@ impl WriteBackoff {
 
     /// Records a failed write and starts a backoff. `is_conflict` means that the write found the object changed or deleted.
     /// `jitter` is a random number from 0 to 1.
-    pub fn failed(&mut self, item: WriteTarget, is_conflict: bool, now: Timestamp, jitter: f64) {
+    pub(crate) fn failed(&mut self, item: WriteTarget, is_conflict: bool, now: Timestamp, jitter: f64) {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(u32::from(!is_conflict));
         let delay = if is_conflict {
@@ -105,7 +104,7 @@ impl WriteBackoff {
     }
 
     /// Whether a status with only minor changes may be written now. If not, [`WriteBackoff::next`] says when.
-    pub fn may_write_status(&mut self, maintenance: &str, now: Timestamp) -> bool {
+    pub(crate) fn may_write_status(&mut self, maintenance: &str, now: Timestamp) -> bool {
         let due = self
             .statuses
             .get(maintenance)
@@ -118,13 +117,12 @@ impl WriteBackoff {
     }
 
     /// Records that the maintenance's status was written, which starts its rate limit.
-    pub fn wrote_status(&mut self, maintenance: &str, now: Timestamp) {
+    pub(crate) fn wrote_status(&mut self, maintenance: &str, now: Timestamp) {
         self.statuses.insert(maintenance.to_owned(), now);
     }
 
     /// The earliest time at which a backoff ends or a deferred status write is due.
-    #[must_use]
-    pub fn next(&self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn next(&self, now: Timestamp) -> Option<Timestamp> {
         let waiting = self.waiting.values().map(|waiting| waiting.until);
         waiting.chain(self.next_status).filter(|until| *until > now).min()
     }

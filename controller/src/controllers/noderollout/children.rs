@@ -23,18 +23,16 @@ use kube::{Resource, ResourceExt};
 use super::template;
 use crate::controllers::jobs;
 
-/// The UID of an object.
-pub fn uid_of(object: &impl Resource) -> &str {
+pub(crate) fn uid_of(object: &impl Resource) -> &str {
     object.meta().uid.as_deref().unwrap_or_default()
 }
 
-/// The name of an object.
-pub fn name_of(object: &impl Resource) -> &str {
+pub(crate) fn name_of(object: &impl Resource) -> &str {
     object.meta().name.as_deref().unwrap_or_default()
 }
 
 /// The UID of the rollout that created the object.
-pub fn rollout_of(object: &impl Resource) -> Option<&str> {
+pub(crate) fn rollout_of(object: &impl Resource) -> Option<&str> {
     object.meta().labels.as_ref()?.get(UID_LABEL).map(String::as_str)
 }
 
@@ -43,8 +41,7 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
 ///
 /// The name must be a valid label value, because Kubernetes copies a Job's name into a label of its pods.
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/batch/job/strategy.go>
-#[must_use]
-pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
+pub(crate) fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
     let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
     let identity = format!("{}/{}/{start}/{}", uid_of(rollout), entry.uid, entry.phase);
     jobs::name(
@@ -54,8 +51,7 @@ pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
 }
 
 /// The digest of a Job template.
-#[must_use]
-pub fn template_hash(template: &JobTemplateSpec) -> String {
+pub(crate) fn template_hash(template: &JobTemplateSpec) -> String {
     jobs::hex_digest(&serde_json::to_string(template).unwrap_or_default())
 }
 
@@ -68,8 +64,7 @@ fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
 ///
 /// The maintenance has no owner reference. Otherwise, deleting the rollout could make the garbage collector uncordon a node in
 /// the middle of its action.
-#[must_use]
-pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
+pub(crate) fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
     let mut spec = maintenance_spec(&rollout.spec, node_to_verify(entry));
     if entry.phase == Phase::Failed {
         spec.stage = Stage::Cordon;
@@ -105,21 +100,18 @@ pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenanc
 }
 
 /// The node of a rollout's maintenance.
-#[must_use]
-pub fn node_of(child: &NodeMaintenance) -> Option<&str> {
+pub(crate) fn node_of(child: &NodeMaintenance) -> Option<&str> {
     let term = child.spec.node_selector.as_ref()?.node_selector_terms.first()?;
     term.match_fields.first()?.values.first().map(String::as_str)
 }
 
 /// Whether the maintenance is completed or being deleted.
-#[must_use]
-pub fn is_ended(child: &NodeMaintenance) -> bool {
+pub(crate) fn is_ended(child: &NodeMaintenance) -> bool {
     child.spec.stage == Stage::Complete || child.metadata.deletion_timestamp.is_some()
 }
 
 /// When the maintenance was completed, or else when its deletion began.
-#[must_use]
-pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
+pub(crate) fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
     let mut stages = child.status.iter().flat_map(|status| &status.stage_statuses);
     let complete = stages.find(|stage| stage.name == Stage::Complete);
     complete
@@ -128,29 +120,25 @@ pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
 }
 
 /// Whether the maintenance still has its finalizer. While it does, its node may still be cordoned.
-#[must_use]
-pub fn has_finalizer(child: &NodeMaintenance) -> bool {
+pub(crate) fn has_finalizer(child: &NodeMaintenance) -> bool {
     child.finalizers().iter().any(|one| one == COMPLETION_FINALIZER)
 }
 
 /// Whether the maintenance has ended and released its node.
-#[must_use]
-pub fn is_released(child: &NodeMaintenance) -> bool {
+pub(crate) fn is_released(child: &NodeMaintenance) -> bool {
     is_ended(child) && !has_finalizer(child)
 }
 
 /// When the maintenance's condition `Drained` became true; `None` if it is not true. The condition stays true after the
 /// maintenance has completed, so the node may be back in service.
-#[must_use]
-pub fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
+pub(crate) fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
     let mut conditions = child.status.as_ref()?.conditions.iter();
     let drained = conditions.find(|one| one.type_ == DRAINED && one.status == "True")?;
     Some(drained.last_transition_time.0)
 }
 
 /// Builds the Job `name` from the template, to run on `node`.
-#[must_use]
-pub fn job(
+pub(crate) fn job(
     rollout: &NodeRollout,
     action: &JobAction,
     template: &JobTemplateSpec,

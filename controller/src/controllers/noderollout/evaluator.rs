@@ -11,7 +11,7 @@ use super::children::uid_of;
 
 /// The result of one rollout's trigger on one version of a node.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TriggerEvaluation {
+pub(crate) struct TriggerEvaluation {
     /// The UID of the rollout.
     pub rollout: String,
     /// Whether the trigger is true, or why that is unknown.

@@ -10,7 +10,7 @@ use crate::runtime::sync::lock;
 
 /// The Jobs that one rollout has created.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct JobScope {
+pub(crate) struct JobScope {
     /// The UID of the rollout.
     pub rollout: String,
     /// The namespace of the Jobs.
@@ -19,11 +19,11 @@ pub struct JobScope {
 
 /// The cached pods that belong to a Job and have a rollout's label, by their UID.
 #[derive(Debug, Default)]
-pub struct JobPods(Mutex<HashMap<String, JobScope>>);
+pub(crate) struct JobPods(Mutex<HashMap<String, JobScope>>);
 
 impl JobPods {
     /// Records the change. Returns whether it concerns such a pod.
-    pub fn pod_changed(&self, change: &Change<Pod>) -> bool {
+    pub(crate) fn pod_changed(&self, change: &Change<Pod>) -> bool {
         let [old, new] = [&change.old, &change.new].map(|pod| {
             let pod = pod.as_deref()?;
             Some((pod.uid(), scope_of(pod)?))
@@ -40,8 +40,7 @@ impl JobPods {
     }
 
     /// Where the Jobs of those pods are.
-    #[must_use]
-    pub fn scopes(&self) -> BTreeSet<JobScope> {
+    pub(crate) fn scopes(&self) -> BTreeSet<JobScope> {
         lock(&self.0).values().cloned().collect()
     }
 }

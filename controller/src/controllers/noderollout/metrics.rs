@@ -18,7 +18,7 @@ use crate::runtime::metrics::{Counts, Label, MetricSet, registered};
 
 /// The counters. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct RolloutMetrics {
+pub(crate) struct RolloutMetrics {
     results: Family<Label, Counter>,
 }
 
@@ -37,7 +37,7 @@ impl MetricSet for RolloutMetrics {
 
 impl RolloutMetrics {
     /// Counts a node that is done, has failed or is gone.
-    pub fn count_result(&self, result: &Phase) {
+    pub(crate) fn count_result(&self, result: &Phase) {
         self.results
             .get_or_create(&[("result", result.to_string())])
             .inc();

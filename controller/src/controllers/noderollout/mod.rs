@@ -8,20 +8,20 @@
 
 mod act;
 mod changes;
-pub mod children;
-pub mod evaluator;
+pub(crate) mod children;
+pub(crate) mod evaluator;
 mod gates;
 mod handlers;
-pub mod job_pods;
-pub mod metrics;
-pub mod model;
+pub(crate) mod job_pods;
+pub(crate) mod metrics;
+pub(crate) mod model;
 mod node_watch;
-pub mod plan;
+pub(crate) mod plan;
 mod read;
-pub mod register;
-pub mod surges;
+pub(crate) mod register;
+pub(crate) mod surges;
 mod template;
-pub mod workloads;
+pub(crate) mod workloads;
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -68,7 +68,7 @@ const MAX_PASSES: usize = 12;
 
 /// The noderollout controller.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     rollouts: Store<NodeRollout>,
     pods: Arc<ClusterIndex>,
@@ -98,7 +98,7 @@ struct Memory {
 
 impl Controller {
     /// Reconciles all rollouts.
-    pub async fn reconcile(&self) -> Outcome {
+    pub(crate) async fn reconcile(&self) -> Outcome {
         let Outcome::Wait(next) = Box::pin(self.round()).await else {
             return Outcome::Retry;
         };

@@ -38,7 +38,7 @@ use crate::runtime::informer::{ObjectKey, Store};
 /// The rollouts and the cached cluster state that a round plans with. `rollouts`, `nodes` and `maintenances` are copies from the
 /// start of the round. The stores, `pods` and `workloads` keep following the watches during the round.
 #[derive(Debug)]
-pub struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     /// All rollouts, as the server listed them in this round.
     pub rollouts: Vec<&'a NodeRollout>,
     /// The cached nodes.
@@ -76,8 +76,7 @@ pub struct Cluster<'a> {
 
 /// Why a rollout or one of its nodes waits. `message` is for people, and the other fields are for programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Explanation {
-    /// The message.
+pub(crate) struct Explanation {
     pub message: String,
     /// The machine-readable cause, which is more specific than the reason in the status.
     pub cause: Option<Cause>,
@@ -112,14 +111,14 @@ impl<Message: Into<String>> From<Message> for Explanation {
 
 /// By rollout UID: the rollout's compiled gates, and what they were compiled from. Complete rollouts, and those without gates,
 /// are left out.
-pub type CompiledGates = HashMap<String, (GateSource, Result<Gates, String>)>;
+pub(crate) type CompiledGates = HashMap<String, (GateSource, Result<Gates, String>)>;
 /// What compiled gates depend on: the gates, and whether their rollout has a trigger.
-pub type GateSource = (Vec<Gate>, bool);
+pub(crate) type GateSource = (Vec<Gate>, bool);
 
 /// One rollout's `Before` gates or its `After` gates, which are checked together. The set has only the gates that check
 /// Kubernetes objects or query Prometheus, not those that check the Node itself.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GateSet {
+pub(crate) struct GateSet {
     /// The UID of the rollout.
     pub rollout: String,
     /// Whether these are the rollout's `After` gates.
@@ -128,7 +127,7 @@ pub struct GateSet {
 
 impl GateSet {
     /// The gates of the rollout that are in this set.
-    pub fn gates<'a>(&self, rollout: &'a NodeRollout) -> impl Iterator<Item = &'a Gate> + use<'a> {
+    pub(crate) fn gates<'a>(&self, rollout: &'a NodeRollout) -> impl Iterator<Item = &'a Gate> + use<'a> {
         let is_after = self.is_after;
         let gates = rollout.spec.gates.iter();
         gates.filter(move |gate| !gate.is_on_node() && (gate.when == GateTime::After) == is_after)
@@ -137,7 +136,7 @@ impl GateSet {
 
 /// Which pods a read lists.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum PodScope {
+pub(crate) enum PodScope {
     /// The pods on the node of this name.
     OnNode(String),
     /// The pods in this namespace.
@@ -146,7 +145,7 @@ pub enum PodScope {
 
 /// Something that the planner has to know from the API, and not from a cache.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Read {
+pub(crate) enum Read {
     /// The node of this name.
     Node(String),
     /// The maintenance of this name.
@@ -186,7 +185,7 @@ pub enum Read {
 /// The results of [`Read`]s in this round. A failed read normally has no entry. Some fields store certain failures, as their
 /// comments say.
 #[derive(Debug, Default)]
-pub struct LiveReads {
+pub(crate) struct LiveReads {
     /// All reads that were attempted in this round, including the failed ones. It also has the reads that were left for the next
     /// round.
     pub tried: BTreeSet<Read>,
@@ -227,7 +226,7 @@ pub struct LiveReads {
 /// What the planner needs to know from one version of a full Node. The node cache cannot provide this, because it drops fields
 /// such as the boot ID.
 #[derive(Debug, Clone, Default)]
-pub struct NodeDetails {
+pub(crate) struct NodeDetails {
     /// The Node's resource version.
     pub version: Option<String>,
     /// The boot ID of its kernel.
@@ -251,8 +250,7 @@ pub struct NodeDetails {
 impl NodeDetails {
     /// The boot ID that must change for the node to count as rebooted. A reboot by the node agent is meant to load a new kernel,
     /// so a soft reboot does not count for that action.
-    #[must_use]
-    pub fn boot_id(&self, rollout: &NodeRollout) -> &str {
+    pub(crate) fn boot_id(&self, rollout: &NodeRollout) -> &str {
         if rollout.spec.action.reboot.is_some() {
             &self.kernel_boot_id
         } else {
@@ -261,8 +259,7 @@ impl NodeDetails {
     }
 
     /// What the node runs, for the rollout's record.
-    #[must_use]
-    pub fn versions(&self, rollout: &NodeRollout) -> NodeVersions {
+    pub(crate) fn versions(&self, rollout: &NodeRollout) -> NodeVersions {
         NodeVersions {
             boot_id: self.boot_id(rollout).to_owned(),
             kubelet_version: self.kubelet_version.clone(),
@@ -317,7 +314,7 @@ fn version(reported: Option<&String>) -> String {
 
 /// The planner's result: the reads that it still needs, or the writes to make.
 #[derive(Debug, Default)]
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     /// What to read before planning again. The plan is complete only if this is empty.
     pub reads: BTreeSet<Read>,
     /// The plan for each rollout. The running rollouts come first, from the oldest to the newest.
@@ -335,7 +332,7 @@ pub struct Plan<'a> {
 
 /// What to do for one rollout.
 #[derive(Debug)]
-pub struct RolloutPlan<'a> {
+pub(crate) struct RolloutPlan<'a> {
     /// The rollout. Its resource version is the precondition for writing its status and its finalizer.
     pub rollout: &'a NodeRollout,
     /// The new status, if it has changed. If writing it fails, `writes`, `events` and `results` are discarded.
@@ -350,7 +347,7 @@ pub struct RolloutPlan<'a> {
 
 /// A write that is safe to repeat.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Write {
+pub(crate) enum Write {
     /// Replaces the rollout's finalizers.
     Finalizers(Vec<String>),
     /// Creates a maintenance.

@@ -75,18 +75,16 @@ const RESYNC: i32 = 60;
 
 /// Plans one round. It can be run several times, as live reads come in.
 #[derive(Debug)]
-pub struct Planner<'a>(Index<'a>);
+pub(crate) struct Planner<'a>(Index<'a>);
 
 impl<'a> Planner<'a> {
     /// Indexes the caches.
-    #[must_use]
-    pub fn new(cluster: &'a Cluster<'a>) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster<'a>) -> Self {
         Self(Index::of(cluster))
     }
 
     /// Plans with the live reads made so far. If the plan asks for more reads, the caller makes them and plans again.
-    #[must_use]
-    pub fn plan<'b>(&'b self, live: &'b LiveReads) -> Plan<'b> {
+    pub(crate) fn plan<'b>(&'b self, live: &'b LiveReads) -> Plan<'b> {
         let index: &Index<'b> = &self.0;
         let pass = PlannerPass::new(index, live);
         // The usage of `maxUnavailable` is computed on first use, because that visits every node, and most rounds start no node.

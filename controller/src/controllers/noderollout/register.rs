@@ -19,7 +19,7 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 #[expect(clippy::struct_field_names, reason = "the names of the flags")]
-pub struct Flags {
+pub(crate) struct Flags {
     /// A Prometheus server that rollout gates may query: its name, and a file in kubeconfig format with its URL and
     /// credentials. Repeatable.
     #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_name = "NAME=FILE", value_parser = ListOf(parse_source))]

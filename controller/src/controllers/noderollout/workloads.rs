@@ -14,20 +14,20 @@ use crate::runtime::informer::Change;
 use crate::runtime::sync::lock;
 
 /// The kind whose pods are verified on their own node, instead of by counting ready replicas.
-pub const DAEMON_SET: &str = "DaemonSet";
+pub(crate) const DAEMON_SET: &str = "DaemonSet";
 
 /// The maximum length of each list that a rollout's status records for one node: its workloads, DaemonSets and static pods. A
 /// kubelet normally runs far fewer pods.
-pub const MAX_RECORDED: usize = 500;
+pub(crate) const MAX_RECORDED: usize = 500;
 /// The maximum lengths of a kind and of the name of an object.
 const MAX_KIND_AND_NAME: (usize, usize) = (63, 253);
 
 /// Namespace, kind and name.
-pub type WorkloadKey = (String, String, String);
+pub(crate) type WorkloadKey = (String, String, String);
 
 /// The pod counts of one workload. A pod that is leaving, such as a terminating or finished pod, is not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PodCount {
+pub(crate) struct PodCount {
     /// How many pods are ready.
     pub ready: i32,
     /// How many pods are not ready.
@@ -38,22 +38,20 @@ pub struct PodCount {
 
 /// The counts of all workloads.
 #[derive(Debug, Default)]
-pub struct WorkloadPodCounts {
+pub(crate) struct WorkloadPodCounts {
     hasher: RandomState,
     /// Keyed by the hash of the workload, because most clusters never run a rollout, and should not spend memory on the names.
     counts: Mutex<HashMap<u64, PodCount>>,
 }
 
 /// The key of a workload that a rollout's status records.
-#[must_use]
-pub fn key_of(workload: &Workload) -> WorkloadKey {
+pub(crate) fn key_of(workload: &Workload) -> WorkloadKey {
     let owned = workload.clone();
     (owned.namespace, owned.kind, owned.name)
 }
 
 /// The kind and the name under which a rollout's status records the pod's workload.
-#[must_use]
-pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
+pub(crate) fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
     let (kind, name) = pods::workload(&pod.metadata)?;
     if ReplicaSetOwner::named(kind).is_some_and(ReplicaSetOwner::updates_in_steps) {
         // Use the pod's ReplicaSet, since only the ReplicaSets of such a workload say how many pods must come back.
@@ -64,8 +62,7 @@ pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
 
 /// The workload that counts the pod as a replica; `None` for a static pod, a pod without a plausible controller, or a pod that is
 /// leaving. Jobs are left out, because a Job does not replace each evicted pod.
-#[must_use]
-pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
+pub(crate) fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
     let (kind, name) = recorded_owner(pod)?;
     let is_leaving =
         pod.is_terminal() || pod.is_terminating() || surge::has_detachment_metadata(&pod.metadata);
@@ -83,7 +80,7 @@ fn is_name(text: &str, max_bytes: usize) -> bool {
 
 impl WorkloadPodCounts {
     /// Applies the change of a pod. Returns whether a count changed.
-    pub fn pod_changed(&self, change: &Change<Pod>) -> bool {
+    pub(crate) fn pod_changed(&self, change: &Change<Pod>) -> bool {
         let counted = |pod: &Arc<Pod>| {
             let has_node = pod.spec.node_name.as_ref().is_some_and(|name| !name.is_empty());
             Some((self.hasher.hash_one(workload_of(pod)?), pod.is_ready(), has_node))
@@ -115,15 +112,13 @@ impl WorkloadPodCounts {
     }
 
     /// The pod counts of the workload with this namespace, kind and name.
-    #[must_use]
-    pub fn count(&self, workload: (&str, &str, &str)) -> PodCount {
+    pub(crate) fn count(&self, workload: (&str, &str, &str)) -> PodCount {
         let key = self.hasher.hash_one(workload);
         lock(&self.counts).get(&key).copied().unwrap_or_default()
     }
 
     /// The workloads that have a ready pod among `pods`, each with its number of ready pods in the whole cluster.
-    #[must_use]
-    pub fn record(&self, pods: &[Arc<Pod>]) -> Vec<Workload> {
+    pub(crate) fn record(&self, pods: &[Arc<Pod>]) -> Vec<Workload> {
         let ready = pods.iter().filter(|pod| pod.is_ready());
         let keys: BTreeSet<_> = ready.filter_map(|pod| workload_of(pod)).collect();
         let workloads = keys.into_iter().map(|key| Workload {

@@ -6,7 +6,7 @@
 
 mod plan;
 mod reconciler;
-pub mod register;
+pub(crate) mod register;
 #[cfg(test)]
 mod tests;
 mod workloads;

@@ -18,7 +18,7 @@ const WORKERS: usize = 4;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Set pod deletion costs for Deployments and ReplicaSets that opt in, so that a scale-down keeps their topology
     /// spread.
     #[arg(long, env = "DRYDOCK_BALANCE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]

@@ -33,7 +33,7 @@ const OUTCOMES: [&str; 17] = [
 
 /// The bridge's metrics. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct BridgeMetrics {
+pub(crate) struct BridgeMetrics {
     reviews: Family<Label, Counter>,
     review_duration: Family<Label, Histogram, fn() -> Histogram>,
     bridge_requests: Family<Label, Counter>,
@@ -80,7 +80,7 @@ impl MetricSet for BridgeMetrics {
 
 impl BridgeMetrics {
     /// Counts a review of an eviction by its outcome, and how long it took.
-    pub fn count_review(&self, outcome: &'static str, took: Duration) {
+    pub(crate) fn count_review(&self, outcome: &'static str, took: Duration) {
         debug_assert!(OUTCOMES.contains(&outcome), "{outcome} is not listed");
         self.reviews
             .get_or_create(&[("outcome", outcome.to_owned())])
@@ -91,19 +91,19 @@ impl BridgeMetrics {
     }
 
     /// Sets the gauge that says whether the self-test has found kube-apiserver unable to reach the bridge.
-    pub fn set_unreachable(&self, is_unreachable: bool) {
+    pub(crate) fn set_unreachable(&self, is_unreachable: bool) {
         self.unreachable.set(is_unreachable.into());
     }
 
     /// Counts an evicted pod, by its outcome and by why it got no replacement before its eviction.
-    pub fn count_eviction(&self, outcome: &'static str, cause: &'static str) {
+    pub(crate) fn count_eviction(&self, outcome: &'static str, cause: &'static str) {
         self.evictions
             .get_or_create(&[("outcome", outcome), ("cause", cause)])
             .inc();
     }
 
     /// Creates every series with the value 0. Prometheus sees the first increase of a series only if it has scraped a 0 before.
-    pub fn expose_series(&self, evictions: &[(&'static str, &'static str)]) {
+    pub(crate) fn expose_series(&self, evictions: &[(&'static str, &'static str)]) {
         for &(outcome, cause) in evictions {
             self.evictions
                 .get_or_create(&[("outcome", outcome), ("cause", cause)])
@@ -119,7 +119,7 @@ impl BridgeMetrics {
     }
 
     /// Counts the bridge's write of an EvictionRequest: `created`, `renewed` or `replaced`.
-    pub fn count_bridge_request(&self, write: &'static str) {
+    pub(crate) fn count_bridge_request(&self, write: &'static str) {
         self.bridge_requests
             .get_or_create(&[("write", write.to_owned())])
             .inc();

@@ -35,13 +35,13 @@ mod endpoint;
 mod karpenter;
 mod leader;
 mod log;
-pub mod metrics;
+pub(crate) mod metrics;
 mod observe;
 mod outages;
 mod own_pods;
 mod protection;
 mod record;
-pub mod register;
+pub(crate) mod register;
 mod replicas;
 mod requests;
 mod retries;
@@ -96,26 +96,26 @@ use crate::runtime::informer::Store;
 use crate::runtime::lease_fence::LeaseFence;
 
 /// The requester name, field manager and annotation with which the bridge writes EvictionRequests.
-pub const REQUESTER: ExpiringRequester = ExpiringRequester {
+pub(crate) const REQUESTER: ExpiringRequester = ExpiringRequester {
     name: EVICTION_BRIDGE_REQUESTER,
     manager: BRIDGE_MANAGER,
     annotation: EVICTION_BRIDGE_ANNOTATION,
 };
 /// The route of the webhook, without its secret.
-pub const PATH: &str = AdmissionWebhook::EVICTIONS.route;
+pub(crate) const PATH: &str = AdmissionWebhook::EVICTIONS.route;
 /// How long a watch that the controller depends on may fail before a replica that serves the bridge reports itself unready, and
 /// so leaves the Service.
 ///
 /// This is longer than `FAIL_OPEN_TIMEOUT`, the time for which the bridge rejects evictions while drydock-apiserver is down.
 /// While that server is recovering, `RECOVERY_READY_GRACE` replaces this value. While all of that server's pods are down,
 /// failing watches of its kinds do not make the replica unready.
-pub const READY_GRACE: Duration = Duration::from_mins(2);
+pub(crate) const READY_GRACE: Duration = Duration::from_mins(2);
 /// How long a review waits for its writes, counted from its arrival. Unfinished writes continue in the background.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// For which evictions the bridge acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Every eviction.
     All,
     /// Evictions from nodes that are cordoned, are being deleted, or have a drainer's taint or a shutdown notice.

@@ -28,7 +28,7 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Serve the validating webhook /admit/evictions, which turns evictions by kubectl drain, the descheduler and autoscalers into EvictionRequests.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     eviction_bridge: bool,

@@ -9,6 +9,6 @@
 //! despite the gate.
 
 mod decide;
-pub mod register;
+pub(crate) mod register;
 mod release;
 mod webhook;

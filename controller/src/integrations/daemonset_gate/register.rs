@@ -24,7 +24,7 @@ const RELEASE_WORKERS: usize = 8;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Serve the mutating webhook /admit/daemonset-pods, which adds a scheduling gate to DaemonSet pods so that
     /// DaemonSets can be drained step by step. If false, the controller removes any remaining gates.
     #[arg(long, env = "DRYDOCK_DAEMONSET_GATE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]

@@ -34,7 +34,7 @@ const FIELD_MANAGER: &str = "drydock-descheduling";
 
 /// Which pods are annotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Annotated {
+pub(crate) enum Annotated {
     /// No pods; annotations that Drydock has set are removed.
     None,
     /// Pods whose request is intercepted.
@@ -53,7 +53,7 @@ struct DeschedulerAnnotations {
 
 /// Annotates pods.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     lookup: InterceptorFinder,
     annotated: Annotated,
@@ -61,8 +61,7 @@ pub struct Controller {
 
 impl Controller {
     /// Creates the controller.
-    #[must_use]
-    pub fn new(context: Arc<Context>, lookup: InterceptorFinder, annotated: Annotated) -> Self {
+    pub(crate) fn new(context: Arc<Context>, lookup: InterceptorFinder, annotated: Annotated) -> Self {
         Self {
             context,
             lookup,
@@ -71,7 +70,7 @@ impl Controller {
     }
 
     /// Adds or removes the annotations of one pod.
-    pub async fn reconcile(&self, key: ObjectKey) -> Outcome {
+    pub(crate) async fn reconcile(&self, key: ObjectKey) -> Outcome {
         match self.annotate(&key).await {
             Ok(()) => Outcome::Wait(None),
             Err(error) if error.is_not_found() => Outcome::Wait(None),
@@ -188,7 +187,7 @@ fn configuration(pod: &Pod, wanted: DeschedulerAnnotations) -> Value {
 
 /// Adds the event handlers that queue a pod whose annotations may have to change, after a change of the pod, of its request, of
 /// an EvictionHook or of an EvictionInterceptor.
-pub fn add_handlers(
+pub(crate) fn add_handlers(
     informers: &mut Informers,
     stores: &Stores,
     queue: &Arc<WorkQueue<ObjectKey>>,

@@ -3,7 +3,7 @@
 //! - [`annotations`]: tells the descheduler of Kubernetes which evictions are in progress.
 //! - [`nominations`]: creates EvictionRequests for pods that other programs nominate, within the limits of [`plan`].
 
-pub mod annotations;
-pub mod nominations;
-pub mod plan;
-pub mod register;
+pub(crate) mod annotations;
+pub(crate) mod nominations;
+pub(crate) mod plan;
+pub(crate) mod register;

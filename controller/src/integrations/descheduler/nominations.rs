@@ -45,13 +45,13 @@ pub(super) const NOMINATIONS: LabeledCounter<1> = LabeledCounter::new(
 );
 
 /// The requester name, field manager and annotation with which requests for nominated pods are written.
-pub const REQUESTER: ExpiringRequester = ExpiringRequester {
+pub(crate) const REQUESTER: ExpiringRequester = ExpiringRequester {
     name: NOMINATIONS_REQUESTER,
     manager: NOMINATIONS_MANAGER,
     annotation: NOMINATIONS_ANNOTATION,
 };
 /// The HTTP path of the endpoint.
-pub const PATH: &str = "/descheduling/nominations";
+pub(crate) const PATH: &str = "/descheduling/nominations";
 /// The largest body, in bytes.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 /// How many pods one call may nominate.
@@ -66,7 +66,7 @@ const HOUR: Duration = Duration::from_hours(1);
 
 /// The configuration of the nominations endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Options {
+pub(crate) struct Options {
     /// The limits within which nominations are accepted.
     pub limits: NominationLimits,
     /// The time from a nomination until Drydock withdraws [`REQUESTER`] from the pod's request. Nominating the pod again does not
@@ -76,7 +76,7 @@ pub struct Options {
 
 /// Serves the nominations endpoint, and writes the requests.
 #[derive(Debug)]
-pub struct NominationRequester {
+pub(crate) struct NominationRequester {
     context: Arc<Context>,
     access: Arc<SecurePortAuthorizer>,
     fence: Arc<LeaseFence>,
@@ -123,8 +123,7 @@ struct Answer<'a> {
 
 impl NominationRequester {
     /// Creates the requester. It accepts nominations only while `fence` shows that this replica is the leader.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         access: Arc<SecurePortAuthorizer>,
         fence: Arc<LeaseFence>,
@@ -143,7 +142,7 @@ impl NominationRequester {
     }
 
     /// Answers an HTTP request for [`PATH`].
-    pub async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    pub(crate) async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let answered = tokio::time::timeout(DEADLINE, self.read_and_answer(request)).await;
         let (status, text) = match answered {
             Ok(Ok(text)) => (StatusCode::OK, text),

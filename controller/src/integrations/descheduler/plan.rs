@@ -11,7 +11,7 @@ use serde::Serialize;
 
 /// The limits within which nominations are accepted. The first three count all evictions in flight, whoever requested them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NominationLimits {
+pub(crate) struct NominationLimits {
     /// The most evictions in flight on one node.
     pub per_node: usize,
     /// The most evictions in flight in one namespace.
@@ -27,7 +27,7 @@ pub struct NominationLimits {
 
 /// Where a pod is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct PodLocation {
+pub(crate) struct PodLocation {
     /// The node; empty for a pod that is on none.
     pub node: String,
     /// The namespace.
@@ -35,11 +35,11 @@ pub struct PodLocation {
 }
 
 /// The evictions in flight, by the UID of their pod.
-pub type EvictionsInFlight = HashMap<String, PodLocation>;
+pub(crate) type EvictionsInFlight = HashMap<String, PodLocation>;
 
 /// A pod that a program has nominated for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NominatedPod {
+pub(crate) struct NominatedPod {
     /// The pod's UID.
     pub uid: String,
     /// The pod's node and namespace.
@@ -52,7 +52,7 @@ pub struct NominatedPod {
 
 /// What becomes of a nomination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// A request is written for the pod.
     Requested,
     /// The pod's eviction is already in flight.
@@ -78,7 +78,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Every outcome.
-    pub const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Requested,
         Self::InProgress,
         Self::NodeLimit,
@@ -92,8 +92,7 @@ impl Outcome {
     ];
 
     /// The outcome's name in responses and metrics.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Requested => "Requested",
             Self::InProgress => "InProgress",
@@ -111,8 +110,7 @@ impl Outcome {
 
 /// The outcome of each candidate, in the given order. A candidate that is already in flight is not counted again. The others use
 /// up the limits, first come, first served. `recent` is how many nominated pods got a request within the last hour.
-#[must_use]
-pub fn plan(
+pub(crate) fn plan(
     candidates: &[NominatedPod],
     in_flight: &EvictionsInFlight,
     recent: usize,

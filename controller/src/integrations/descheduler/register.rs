@@ -20,7 +20,7 @@ const WORKERS: usize = 4;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Which pods get the annotations that show the descheduler that an eviction is in progress. With --eviction-bridge,
     /// the default is requested.
     #[arg(

@@ -16,7 +16,7 @@
 //! [retries]: https://github.com/kubernetes/client-go/blob/v0.34.3/rest/request.go#L166
 
 mod decide;
-pub mod register;
+pub(crate) mod register;
 mod stall;
 mod supervisor;
 mod waits;

@@ -26,7 +26,7 @@ const WORKERS: usize = 4;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Serve the validating webhook /admit/preemptions. When the scheduler preempts a pod that has a hook or another
     /// interceptor of its application, the webhook lets the pod's interceptors run first, if the priority class of the
     /// preempting pod allows that.

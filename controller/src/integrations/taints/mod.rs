@@ -8,4 +8,4 @@
 
 mod decide;
 mod reconciler;
-pub mod register;
+pub(crate) mod register;

@@ -21,7 +21,7 @@ const WORKERS: usize = 8;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Keys of `NoExecute` taints, separated by commas. If a pod tolerates such a taint for a limited time, and has a
     /// hook or another interceptor of its application, the controller runs the pod's interceptors during that time.
     #[arg(long, env = "DRYDOCK_NOTICE_TAINTS", value_name = "KEYS")]

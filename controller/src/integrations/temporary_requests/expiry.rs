@@ -16,7 +16,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 /// Withdraws one requester from its expired requests.
 #[derive(Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     context: Arc<Context>,
     requester: ExpiringRequester,
     /// How long after a request's creation the requester is withdrawn, if the requester's annotation cannot be parsed.
@@ -25,8 +25,7 @@ pub struct Controller {
 
 impl Controller {
     /// Creates the controller for one requester.
-    #[must_use]
-    pub fn new(context: Arc<Context>, requester: ExpiringRequester, lifetime: Duration) -> Self {
+    pub(crate) fn new(context: Arc<Context>, requester: ExpiringRequester, lifetime: Duration) -> Self {
         Self {
             context,
             requester,
@@ -35,7 +34,7 @@ impl Controller {
     }
 
     /// Withdraws the requester from the request with this key, if the requester's expiry time has passed.
-    pub async fn reconcile(&self, key: ObjectKey) -> Outcome {
+    pub(crate) async fn reconcile(&self, key: ObjectKey) -> Outcome {
         let Some(request) = self.context.stores.requests.get(&key.0, &key.1) else {
             return Outcome::Wait(None);
         };
@@ -101,7 +100,7 @@ fn expires_at(
 }
 
 /// Queues this requester's requests when they change.
-pub fn add_handlers(
+pub(crate) fn add_handlers(
     informers: &mut Informers,
     queue: &Arc<WorkQueue<ObjectKey>>,
     requester: ExpiringRequester,

@@ -11,7 +11,7 @@ use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose, re
 
 /// The counters of withdrawals and of requested evictions, by requester. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct ExpiringRequesterMetrics {
+pub(crate) struct ExpiringRequesterMetrics {
     withdrawals: Family<Label, Counter>,
     evacuations: Family<Label, PlainCounter>,
 }
@@ -37,21 +37,21 @@ impl MetricSet for ExpiringRequesterMetrics {
 
 impl ExpiringRequesterMetrics {
     /// Starts the requester's series at 0.
-    pub fn expose_series(&self, requester: &'static str) {
+    pub(crate) fn expose_series(&self, requester: &'static str) {
         expose(&self.withdrawals, "requester", &[requester]);
         expose(&self.evacuations, "requester", &[requester]);
     }
 
     /// Counts a withdrawal of the requester from an EvictionRequest. A requester is withdrawn when its TTL expires. The bridge
     /// also withdraws when the drain has ended, or when the draining program has stopped retrying while another pod waits.
-    pub fn count_withdrawal(&self, requester: &'static str) {
+    pub(crate) fn count_withdrawal(&self, requester: &'static str) {
         self.withdrawals
             .get_or_create(&[("requester", requester.to_owned())])
             .inc();
     }
 
     /// Counts an eviction that the bridge, or a descheduler's nomination, has requested.
-    pub fn count_evacuation(&self, requester: &'static str) {
+    pub(crate) fn count_evacuation(&self, requester: &'static str) {
         self.evacuations
             .get_or_create(&[("requester", requester.to_owned())])
             .0

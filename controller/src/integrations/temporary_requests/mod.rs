@@ -7,15 +7,15 @@
 //! Each `ExpiringRequester` uses server-side apply with its own field manager, so that its writes never touch the entries of
 //! other requesters.
 
-pub mod expiry;
-pub mod metrics;
-pub mod register;
+pub(crate) mod expiry;
+pub(crate) mod metrics;
+pub(crate) mod register;
 
 use std::collections::BTreeMap;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
 use drydock_connect::objects::Api;
-pub use drydock_drain::requests::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
+pub(crate) use drydock_drain::requests::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
 use kube::Client;
 use kube::api::Preconditions;
 use serde_json::{Map, Value, json};
@@ -25,7 +25,7 @@ use crate::runtime::api::{self, Error};
 
 /// A requester that Drydock adds to EvictionRequests on behalf of another program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ExpiringRequester {
+pub(crate) struct ExpiringRequester {
     /// The name in `spec.requesters`.
     pub name: &'static str,
     /// The field manager for server-side apply.
@@ -35,8 +35,7 @@ pub struct ExpiringRequester {
 }
 
 /// The pod that the request targets. If the cache no longer has that pod, the result has no labels.
-#[must_use]
-pub fn target_of(context: &Context, request: &EvictionRequest) -> PodToRequest {
+pub(crate) fn target_of(context: &Context, request: &EvictionRequest) -> PodToRequest {
     let namespace = request.metadata.namespace.clone().unwrap_or_default();
     let pod = request.spec.target.pod.clone().unwrap_or_default();
     let known = context.stores.pods.get(&namespace, &pod.name);
@@ -72,8 +71,7 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
 impl ExpiringRequester {
     /// The eviction attempt that this requester's annotation and its entry in `spec.requesters` record. `None` if the annotation
     /// is missing or malformed.
-    #[must_use]
-    pub fn recorded_attempt(self, request: &EvictionRequest) -> Option<EvictionAttempt> {
+    pub(crate) fn recorded_attempt(self, request: &EvictionRequest) -> Option<EvictionAttempt> {
         let annotations = request.metadata.annotations.as_ref()?;
         let entry = request
             .spec
@@ -89,16 +87,14 @@ impl ExpiringRequester {
     }
 
     /// Whether this requester is listed in the request.
-    #[must_use]
-    pub fn is_requester(self, request: &EvictionRequest) -> bool {
+    pub(crate) fn is_requester(self, request: &EvictionRequest) -> bool {
         let mut requesters = request.spec.requesters.iter();
         requesters.any(|requester| requester.name == self.name)
     }
 
     /// Whether this requester cannot join the request, because drydock-apiserver rejects new requesters while the request's
     /// cancellation is forbidden.
-    #[must_use]
-    pub fn is_locked_out(self, request: &EvictionRequest) -> bool {
+    pub(crate) fn is_locked_out(self, request: &EvictionRequest) -> bool {
         !request.is_finished() && request.is_cancellation_forbidden() && !self.is_requester(request)
     }
 
@@ -111,7 +107,7 @@ impl ExpiringRequester {
     /// # Errors
     ///
     /// The API call failed. The error is a conflict if somebody else has meanwhile changed the finished request, or replaced it.
-    pub async fn request(
+    pub(crate) async fn request(
         self,
         drydock: &Client,
         target: &PodToRequest,
@@ -150,7 +146,7 @@ impl ExpiringRequester {
     ///
     /// The API call failed. The error is a conflict if the request has changed or is gone, but 422 if a new request has
     /// replaced it.
-    pub async fn withdraw(
+    pub(crate) async fn withdraw(
         self,
         drydock: &Client,
         request: &EvictionRequest,

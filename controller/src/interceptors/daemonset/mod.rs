@@ -6,7 +6,7 @@
 //! every node at once.
 
 mod decide;
-pub mod register;
+pub(crate) mod register;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

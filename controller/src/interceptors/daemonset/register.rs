@@ -14,7 +14,7 @@ const WORKERS: usize = 8;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {}
+pub(crate) struct Flags {}
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {

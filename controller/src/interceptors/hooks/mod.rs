@@ -20,6 +20,6 @@ mod model;
 mod observe;
 mod pending_decisions;
 mod reconciler;
-pub mod register;
+pub(crate) mod register;
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,7 @@ const WORKERS: usize = 32;
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {}
+pub(crate) struct Flags {}
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {

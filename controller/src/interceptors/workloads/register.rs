@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(30);
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Which Deployments get a replacement pod before an eviction: annotated or all. The value off disables all of
     /// Drydock's workload interceptors.
     #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]

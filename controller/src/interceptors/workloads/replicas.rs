@@ -28,7 +28,7 @@ use crate::registry::Registry;
 
 /// Answers other components' questions about workloads. With `--surge=off` it has no caches, and knows no workload.
 #[derive(Debug, Default)]
-pub struct WorkloadLookup(OnceLock<Arc<WorkloadCaches>>);
+pub(crate) struct WorkloadLookup(OnceLock<Arc<WorkloadCaches>>);
 
 impl WorkloadLookup {
     pub(super) fn read_from(&self, cluster: &Arc<WorkloadCaches>) {
@@ -44,7 +44,7 @@ impl WorkloadLookup {
     ///
     /// `is_awaited` says whether the hook selects a pod, or may select it once it is ready. Each other live pod of the new
     /// ReplicaSet lowers the added number by one, since the hook will not count that pod.
-    pub fn of(
+    pub(crate) fn of(
         &self,
         namespace: &str,
         owners: &HashSet<&str>,
@@ -97,7 +97,7 @@ impl WorkloadLookup {
     }
 
     /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
-    pub fn raised_pods(&self, namespace: &str) -> HashSet<String> {
+    pub(crate) fn raised_pods(&self, namespace: &str) -> HashSet<String> {
         let autoscalers = self
             .0
             .get()
@@ -226,7 +226,7 @@ impl WorkloadLookup {
     }
 
     /// Whether the Deployment or HPA interceptor would add an extra pod to replace this pod now, or has already done so.
-    pub fn would_surge(&self, interceptor: &str, pod: &Arc<Pod>) -> bool {
+    pub(crate) fn would_surge(&self, interceptor: &str, pod: &Arc<Pod>) -> bool {
         self.0.get().is_some_and(|cluster| match interceptor {
             HPA_INTERCEPTOR => hpa::would_surge(cluster, pod),
             _ => deployment::would_surge(cluster, pod),

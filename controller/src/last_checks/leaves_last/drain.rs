@@ -19,7 +19,7 @@ use crate::last_checks::worth_waiting::karpenter_tier;
 
 /// The order in which a drain evicts the pods of a node.
 #[derive(Debug)]
-pub enum EvictionOrder {
+pub(crate) enum EvictionOrder {
     /// The order of another program that drains the node.
     Drainer(DaemonSetOrder),
     /// The order in the drain plans of the node's NodeMaintenances. The pods of one entry of a plan are evicted together.
@@ -28,7 +28,7 @@ pub enum EvictionOrder {
 
 /// The drain in which a pod may have to wait for other pods.
 #[derive(Debug)]
-pub struct CurrentDrain {
+pub(crate) struct CurrentDrain {
     /// Since when the drain can be expected to request the evictions of the other pods.
     pub since: Timestamp,
     /// The order in which the drain evicts pods.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cache::pod::Pod;
 
 /// Predicts what a pod's interceptors will do, even before a request lists them.
-pub trait InterceptorLookup: Send + Sync {
+pub(crate) trait InterceptorLookup: Send + Sync {
     /// The pod's interceptors that would have work to do; `None` if they are not known.
     fn interceptors<'a>(&'a self, pod: &'a Arc<Pod>) -> BoxFuture<'a, Option<Vec<String>>>;
 

@@ -3,12 +3,12 @@
 //! A new list replaces the store in one step, so readers never see part of a list.
 
 mod fetched;
-pub mod recovery;
+pub(crate) mod recovery;
 mod store;
-pub mod store_index;
-pub mod store_view;
+pub(crate) mod store_index;
+pub(crate) mod store_view;
 mod watch_backoff;
-pub mod watch_health;
+pub(crate) mod watch_health;
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::fetched::FetchedObjects;
 use self::recovery::{ServerRecovery, WatchImportance};
-pub use self::store::{ObjectKey, Store, Watch, key_of};
+pub(crate) use self::store::{ObjectKey, Store, Watch, key_of};
 use self::store::{Objects, insert};
 use self::store_index::LazyIndex;
 use self::watch_backoff::{WatchBackoff, throttle};
@@ -41,7 +41,7 @@ const STREAMED_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A type that can be watched.
-pub trait Object:
+pub(crate) trait Object:
     Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static
 {
 }
@@ -50,7 +50,7 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + S
 
 /// The creation, update or deletion of one object. A relist also reports each unchanged object as an update.
 #[derive(Debug)]
-pub struct Change<K> {
+pub(crate) struct Change<K> {
     /// The object before; `None` when it was created.
     pub old: Option<Arc<K>>,
     /// The object now; `None` when it was deleted.
@@ -59,13 +59,12 @@ pub struct Change<K> {
 
 impl<K> Change<K> {
     /// The object now, or its last state when it was deleted.
-    #[must_use]
-    pub fn latest(&self) -> Option<&Arc<K>> {
+    pub(crate) fn latest(&self) -> Option<&Arc<K>> {
         self.new.as_ref().or(self.old.as_ref())
     }
 
     /// The old and the new state of the object, leaving out one that does not exist.
-    pub fn states(&self) -> impl Iterator<Item = &Arc<K>> {
+    pub(crate) fn states(&self) -> impl Iterator<Item = &Arc<K>> {
         [&self.old, &self.new].into_iter().flatten()
     }
 }
@@ -75,7 +74,7 @@ type DeletionHandler<K> = Box<dyn Fn(&K) + Send + Sync>;
 type ListHandler = Box<dyn Fn(bool) + Send + Sync>;
 
 /// Watches one kind, keeps its [`Store`] up to date, and calls the handlers for each change.
-pub struct Informer<K> {
+pub(crate) struct Informer<K> {
     objects: Arc<RwLock<Objects<K>>>,
     index: Arc<LazyIndex<K>>,
     fetched: Arc<FetchedObjects<K>>,
@@ -117,7 +116,7 @@ where
 {
     /// An informer and its store. Objects are trimmed before they are stored.
     #[must_use]
-    pub fn new(trim: fn(&mut K)) -> (Self, Store<K>) {
+    pub(crate) fn new(trim: fn(&mut K)) -> (Self, Store<K>) {
         let informer = Self {
             objects: Arc::default(),
             index: Arc::default(),
@@ -139,14 +138,14 @@ where
 
     /// Watches only the object of this name, if there is one, so that RBAC can limit the watch to that object.
     #[must_use]
-    pub const fn named(mut self, name: Option<&'static str>) -> Self {
+    pub(crate) const fn named(mut self, name: Option<&'static str>) -> Self {
         self.name = name;
         self
     }
 
     /// Makes a relist reuse the stored objects that have not changed, so that the relist does not double the store's memory.
     #[must_use]
-    pub fn sharing_unchanged(mut self) -> Self
+    pub(crate) fn sharing_unchanged(mut self) -> Self
     where
         K: PartialEq,
     {
@@ -156,15 +155,14 @@ where
 
     /// Registers this watch with its server's recovery state, which all watches of that server share.
     #[must_use]
-    pub fn of_server(mut self, server: &Arc<ServerRecovery>, importance: WatchImportance) -> Self {
+    pub(crate) fn of_server(mut self, server: &Arc<ServerRecovery>, importance: WatchImportance) -> Self {
         server.add_watch(Arc::clone(&self.health), importance);
         self.server = Arc::clone(server);
         self
     }
 
     /// A handle for reading the store that this informer fills.
-    #[must_use]
-    pub fn store(&self) -> Store<K> {
+    pub(crate) fn store(&self) -> Store<K> {
         Store {
             objects: Arc::clone(&self.objects),
             index: Arc::clone(&self.index),
@@ -176,38 +174,35 @@ where
 
     /// Adds a handler that is called for every change. It runs in the watch's task and must not block, so it should only do quick
     /// work, such as queueing keys or updating an index.
-    pub fn add_handler(&mut self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
+    pub(crate) fn add_handler(&mut self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
         self.handlers.push(Box::new(handler));
     }
 
     /// Adds a handler for the deletions that the watch reports. It is not called for objects that are missing from a relist, since
     /// a list may be older than the cache. It runs before the change handlers, and must not block either.
-    pub fn add_deletion_handler(&mut self, handler: impl Fn(&K) + Send + Sync + 'static) {
+    pub(crate) fn add_deletion_handler(&mut self, handler: impl Fn(&K) + Send + Sync + 'static) {
         self.deletion_handlers.push(Box::new(handler));
     }
 
     /// Adds a handler that is called with `true` when a list begins, and with `false` after the list's changes were handled. Those
     /// changes are unordered, and omit objects that were both created and deleted since the watch ended.
-    pub fn add_list_handler(&mut self, handler: impl Fn(bool) + Send + Sync + 'static) {
+    pub(crate) fn add_list_handler(&mut self, handler: impl Fn(bool) + Send + Sync + 'static) {
         self.list_handlers.push(Box::new(handler));
     }
 
     /// Watches until cancelled. The informer asks for streaming lists, and switches to paged lists once a streaming list fails or
     /// stalls.
-    pub async fn run(self, client: Client, cancel: CancellationToken) {
-        self.run_as(std::convert::identity, client, cancel).await;
-    }
-
-    /// As [`run`](Self::run), but decodes each object as `W` and then converts it. `W` can skip fields that are not needed.
-    pub async fn run_as<W>(mut self, convert: fn(W) -> K, client: Client, cancel: CancellationToken)
+    ///
+    /// Each object is decoded as `W` and then converted. `W` can skip fields that are not needed.
+    pub(crate) async fn run_as<W>(mut self, convert: fn(W) -> K, client: Client, cancel: CancellationToken)
     where
         W: Object,
     {
         self.follow(convert, client, &cancel).await;
     }
 
-    /// As [`run`](Self::run), for a custom resource. While its CRD is missing nothing is watched, and the store is empty.
-    pub async fn run_while_served(mut self, client: Client, cancel: CancellationToken) {
+    /// As [`Self::run_as`], for a custom resource. While its CRD is missing nothing is watched, and the store is empty.
+    pub(crate) async fn run_while_served(mut self, client: Client, cancel: CancellationToken) {
         let health = Arc::clone(&self.health);
         loop {
             match cancel.run_until_cancelled(is_served::<K>(&client)).await {
@@ -576,7 +571,7 @@ mod tests {
         });
         let (informer, store) = Informer::<Pod>::new(|_| {});
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(informer.run(clients.host, cancel.clone()));
+        let running = tokio::spawn(informer.run_as(std::convert::identity, clients.host, cancel.clone()));
         store.wait_until_synced().await;
         assert!(store.get("shop", "a").is_some());
         cancel.cancel();
@@ -606,7 +601,7 @@ mod tests {
         });
         let (informer, store) = Informer::<Pod>::new(|_| {});
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(informer.run(clients.host, cancel.clone()));
+        let running = tokio::spawn(informer.run_as(std::convert::identity, clients.host, cancel.clone()));
         tokio::time::sleep(Duration::from_mins(5)).await;
         let failure = store.failure().unwrap();
         assert!(failure.lasting > Duration::from_mins(4), "{failure:?}");
@@ -685,7 +680,11 @@ mod tests {
             });
             let (informer, store) = Informer::<Pod>::new(|_| {});
             store.health().failed_with(Some(410), "too old".to_owned());
-            let running = Box::pin(informer.run(Client::new(service, "default"), CancellationToken::new()));
+            let running = Box::pin(informer.run_as(
+                std::convert::identity,
+                Client::new(service, "default"),
+                CancellationToken::new(),
+            ));
             tokio::time::timeout(Duration::from_secs(200), running)
                 .await
                 .unwrap_err();
@@ -725,7 +724,7 @@ mod tests {
         });
         let (informer, store) = Informer::<Pod>::new(|_| {});
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(informer.run(clients.host, cancel.clone()));
+        let running = tokio::spawn(informer.run_as(std::convert::identity, clients.host, cancel.clone()));
         store.wait_until_synced().await;
         tokio::time::sleep(Duration::from_mins(1)).await;
         assert!(store.get("shop", "a").is_some());

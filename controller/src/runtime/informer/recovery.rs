@@ -18,7 +18,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// Whether the process can act without knowing the objects of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WatchImportance {
+pub(crate) enum WatchImportance {
     /// The process cannot act without this kind.
     Essential,
     /// The process can act without this kind.

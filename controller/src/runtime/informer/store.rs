@@ -18,11 +18,9 @@ use crate::runtime::informer::store_view::View;
 use crate::runtime::informer::watch_health::{READY_GRACE, WatchFailure, WatchHealth};
 
 /// Namespace (empty for cluster-scoped kinds) and name of an object.
-pub type ObjectKey = (String, String);
+pub(crate) type ObjectKey = (String, String);
 
-/// The key of an object.
-#[must_use]
-pub fn key_of<K: Resource>(object: &K) -> ObjectKey {
+pub(crate) fn key_of<K: Resource>(object: &K) -> ObjectKey {
     let meta = object.meta();
     (
         meta.namespace.clone().unwrap_or_default(),

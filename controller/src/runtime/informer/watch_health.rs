@@ -21,7 +21,7 @@ use crate::runtime::api::CALL_DEADLINE;
 use crate::runtime::sync::lock;
 
 /// How long a watch may fail before its cache counts as stale. A restart of an API server usually takes less time.
-pub const READY_GRACE: Duration = Duration::from_secs(10);
+pub(crate) const READY_GRACE: Duration = Duration::from_secs(10);
 /// How long a watch must be open without an error to count as working although nothing was delivered.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// Within this time after it is opened, a watch is assumed to have delivered the events that it missed, or to have ended with
@@ -352,8 +352,7 @@ impl WatchHealth {
 /// The headers of each response have a deadline, so that a server that accepts connections and never responds counts as
 /// unavailable. If a watch asks for a resource version that the server has not reached, this client answers it with a 410 event,
 /// which causes a relist.
-#[must_use]
-pub fn observed_client(
+pub(crate) fn observed_client(
     client: Client,
     health: Arc<WatchHealth>,
     opened: impl Fn() + Clone + Send + 'static,

@@ -1,7 +1,5 @@
 //! A thousand pods wait for one PDB, which allows one disruption at a time.
 
-use std::assert_matches;
-
 use super::*;
 use std::sync::atomic::AtomicUsize;
 
@@ -165,5 +163,5 @@ async fn a_pdb_that_opens_before_its_request_is_queued_does_not_leave_it_waiting
         budget: Some("db".to_owned()),
     };
     let result = controller.evict(&key(), &request, &observed, &step).await;
-    assert_matches!(result, Ok(StepResult::End(Outcome::Wait(Some(at)))) if at == now);
+    assert!(matches!(result, Ok(StepResult::End(Outcome::Wait(Some(at)))) if at == now));
 }

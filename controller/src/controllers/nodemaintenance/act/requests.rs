@@ -342,11 +342,11 @@ fn origin_of(node: &str, pod: &PodFacts, is_first: bool) -> Option<String> {
 /// The names of maintenances' requests that were deleted before they finished. When such a request is created again,
 /// `PlanExecutor` publishes an Event.
 #[derive(Debug, Default)]
-pub struct DeletedRequests(Mutex<HashSet<String>>);
+pub(crate) struct DeletedRequests(Mutex<HashSet<String>>);
 
 impl DeletedRequests {
     /// Records that the unfinished request of this name was deleted.
-    pub fn add(&self, name: &str) {
+    pub(crate) fn add(&self, name: &str) {
         let mut deleted = lock(&self.0);
         if deleted.len() >= MAX_REMEMBERED {
             deleted.clear();
@@ -355,8 +355,7 @@ impl DeletedRequests {
     }
 
     /// Whether the request of this name was deleted. Removes the name from the set.
-    #[must_use]
-    pub fn take(&self, name: &str) -> bool {
+    pub(crate) fn take(&self, name: &str) -> bool {
         lock(&self.0).remove(name)
     }
 }

@@ -4,7 +4,7 @@ use drydock_client::nodemaintenance::Stage;
 
 /// An Event to publish about maintenances.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MaintenanceEvent {
+pub(crate) enum MaintenanceEvent {
     /// A maintenance began to drain a node that an earlier drain has already advanced. The node is past the step that this
     /// maintenance has reached in its drain plan.
     FastForwarded {

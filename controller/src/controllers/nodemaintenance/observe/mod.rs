@@ -6,7 +6,7 @@
 
 mod binding;
 mod components;
-pub mod recovery;
+pub(crate) mod recovery;
 pub(super) mod skipped_nodes;
 
 use std::collections::{BTreeMap, HashMap};
@@ -54,7 +54,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The input of the planner, and the API objects behind it.
 #[derive(Debug, Default)]
-pub struct ObservedCluster {
+pub(crate) struct ObservedCluster {
     /// The input of the planner.
     pub state: ClusterState,
     /// The objects of `state.maintenances`, by the same indexes.
@@ -65,7 +65,7 @@ pub struct ObservedCluster {
 
 /// What is planned in one round.
 #[derive(Debug, Default)]
-pub struct Observation {
+pub(crate) struct Observation {
     /// The groups that are planned.
     pub cluster: ObservedCluster,
     /// The earliest time at which a group that this round skips must be planned again.
@@ -76,7 +76,7 @@ pub struct Observation {
 
 /// Observes the cluster.
 #[derive(Debug)]
-pub struct Observer {
+pub(crate) struct Observer {
     stores: Stores,
     index: Arc<ClusterIndex>,
     static_pods: StaticPods,
@@ -90,11 +90,11 @@ pub struct Observer {
 /// Whether our webhook that adds a scheduling gate to DaemonSet pods is on. The gate keeps those pods off a drained node. The
 /// flag is set before the controllers start.
 #[derive(Debug, Default)]
-pub struct DaemonSetGate(AtomicBool);
+pub(crate) struct DaemonSetGate(AtomicBool);
 
 impl DaemonSetGate {
     /// Records that the webhook is on, so that drains rely on the gate.
-    pub fn turn_on(&self) {
+    pub(crate) fn turn_on(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
@@ -147,8 +147,7 @@ struct CompiledSpec {
 
 impl Observer {
     /// An observer of these stores.
-    #[must_use]
-    pub fn new(stores: Stores, index: Arc<ClusterIndex>, static_pods: StaticPods) -> Self {
+    pub(crate) fn new(stores: Stores, index: Arc<ClusterIndex>, static_pods: StaticPods) -> Self {
         Self {
             stores,
             index,
@@ -164,8 +163,7 @@ impl Observer {
     ///
     /// A maintenance in the stage Idle is included only while it is being deleted. Nodes that no maintenance concerns are left
     /// out.
-    #[must_use]
-    pub fn observe(&self, own: &OwnPodInventory, now: Timestamp) -> Observation {
+    pub(crate) fn observe(&self, own: &OwnPodInventory, now: Timestamp) -> Observation {
         let mut objects = self.stores.maintenances.all();
         objects.retain(|maintenance| {
             maintenance.spec.stage != Stage::Idle || maintenance.metadata.deletion_timestamp.is_some()
@@ -267,7 +265,7 @@ impl Observer {
     }
 
     /// If the plan has nothing to do, remembers its groups, so that they are skipped until they change or their next plan is due.
-    pub fn record_plan(&self, observation: &Observation, plan: &Plan, now: Timestamp) {
+    pub(crate) fn record_plan(&self, observation: &Observation, plan: &Plan, now: Timestamp) {
         if !plan.nodes.is_empty() || !plan.requests.is_empty() || !plan.maintenances.is_empty() {
             return;
         }
@@ -539,8 +537,7 @@ fn namespace_deleted(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
 }
 
 /// The pod as the planner sees it.
-#[must_use]
-pub fn pod_properties(pod: &Pod) -> PodProperties {
+pub(crate) fn pod_properties(pod: &Pod) -> PodProperties {
     PodProperties {
         uid: pod.uid().to_owned(),
         namespace: pod.namespace().to_owned(),

@@ -15,7 +15,7 @@ use crate::cache::node_state::{NodeRecord, RecordedMaintenance};
 use crate::controllers::nodemaintenance::model::{ClusterState, Maintenance, RecordSource};
 
 /// Fills in `record` for each node that has lost it while a maintenance still needs it.
-pub fn recover_records(state: &mut ClusterState) {
+pub(crate) fn recover_records(state: &mut ClusterState) {
     let lost: HashMap<&str, usize> = state
         .nodes
         .iter()

@@ -15,7 +15,7 @@ use super::rescue::is_needed_and_unscheduled;
 
 /// What happens to one of Drydock's own pods when the drain reaches it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum OwnPodDecision {
+pub(crate) enum OwnPodDecision {
     /// The pod is evicted, but not at the same time as the replicas with these UIDs.
     Evict(Vec<String>),
     /// The eviction waits until the replica of this name is ready or replaced. With `None`, it waits until Drydock's pods and
@@ -27,7 +27,7 @@ pub enum OwnPodDecision {
 
 /// The decisions for all of Drydock's own pods.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct OwnPodDecisions {
+pub(crate) struct OwnPodDecisions {
     /// Which pods are Drydock's.
     pub scope: OwnPodScope,
     /// The decision for each pod that was read, by the pod's UID.
@@ -42,7 +42,7 @@ pub struct OwnPodDecisions {
 impl OwnPodDecisions {
     /// Decides for every pod of the inventory. `is_requested` tells whether a maintenance has an unfinished EvictionRequest for a
     /// pod.
-    pub fn decide(
+    pub(crate) fn decide(
         inventory: &OwnPodInventory,
         placement: &Placement<'_>,
         is_requested: impl Fn(&Pod) -> bool,
@@ -86,8 +86,7 @@ impl OwnPodDecisions {
     }
 
     /// The decision for a pod; `None` unless the pod is Drydock's. A pod of Drydock that has not been read is not evicted.
-    #[must_use]
-    pub fn of(
+    pub(crate) fn of(
         &self,
         namespace: &str,
         labels: &BTreeMap<String, String>,

@@ -59,7 +59,7 @@ struct Settings<'a> {
 }
 
 /// Adds the handlers and the worker. `unprotected` are the field managers of the drainers that do not retry a rejected eviction.
-pub fn register(registry: &mut Registry, unprotected: Vec<String>) {
+pub(crate) fn register(registry: &mut Registry, unprotected: Vec<String>) {
     let (context, host) = (Arc::clone(&registry.context), registry.unfenced.host.clone());
     let queue = registry.queue("pdbexemptions", |()| false);
     add_handlers(&mut registry.informers, &context.stores, &queue);

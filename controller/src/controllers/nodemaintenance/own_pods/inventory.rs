@@ -23,7 +23,7 @@ use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
 /// How long a result is reused while none of Drydock's pods changes.
-pub const MAX_AGE: Duration = Duration::from_secs(30);
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(30);
 /// How long a result is reused if reading the pods or a volume failed, and a retry may help.
 const RETRY: Duration = Duration::from_secs(2);
 /// The timeout for each part of a lookup. It limits how long the lookup delays the drain of other pods.
@@ -33,7 +33,7 @@ const DEFAULT_NAMESPACE: &str = "drydock-system";
 
 /// Which pods are Drydock's.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct OwnPodScope {
+pub(crate) struct OwnPodScope {
     /// Drydock's namespaces, each with the selector of drydock-apiserver's Service. The selector is empty if that Service is
     /// unknown, or is in another namespace.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
@@ -44,8 +44,7 @@ pub struct OwnPodScope {
 
 impl OwnPodScope {
     /// Whether a pod with this namespace and these labels is Drydock's.
-    #[must_use]
-    pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
         self.namespaces
             .get(namespace)
             .is_some_and(|selector| is_own(labels, selector))
@@ -54,14 +53,13 @@ impl OwnPodScope {
 }
 
 /// Whether the pod belongs to cluster DNS.
-#[must_use]
-pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+pub(crate) fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
     namespace == DNS_NAMESPACE && labels.get(DNS_LABEL.0).is_some_and(|value| value == DNS_LABEL.1)
 }
 
 /// Drydock's own pods and their volumes, as one lookup has read them.
 #[derive(Debug, Default)]
-pub struct OwnPodInventory {
+pub(crate) struct OwnPodInventory {
     /// Which pods are Drydock's.
     pub scope: OwnPodScope,
     /// Drydock's pods that have neither succeeded nor failed.
@@ -76,14 +74,12 @@ pub struct OwnPodInventory {
 
 impl OwnPodInventory {
     /// How long this result may be reused while none of Drydock's pods changes.
-    #[must_use]
-    pub fn max_age(&self) -> Duration {
+    pub(crate) fn max_age(&self) -> Duration {
         if self.is_incomplete { RETRY } else { MAX_AGE }
     }
 
     /// A view of where Drydock's pods can run among `nodes`. `about_to_cordon` names the nodes that are about to be cordoned.
-    #[must_use]
-    pub fn placement<'a>(&'a self, nodes: &[&'a Node], about_to_cordon: &[&'a str]) -> Placement<'a> {
+    pub(crate) fn placement<'a>(&'a self, nodes: &[&'a Node], about_to_cordon: &[&'a str]) -> Placement<'a> {
         Placement::new(nodes, about_to_cordon, &self.pods, &self.volumes)
     }
 }
@@ -92,7 +88,7 @@ impl OwnPodInventory {
 type PodVersions = BTreeSet<(String, Option<String>)>;
 
 /// Reads the inventory, and caches it.
-pub struct OwnPodLookup {
+pub(crate) struct OwnPodLookup {
     host: Client,
     pods: Store<crate::cache::pod::Pod>,
     namespace: Option<String>,
@@ -107,8 +103,7 @@ impl std::fmt::Debug for OwnPodLookup {
 
 impl OwnPodLookup {
     /// Creates a lookup. `namespace` is the namespace of this process's service account; `None` with `--kubeconfig`.
-    #[must_use]
-    pub fn new(host: Client, pods: Store<crate::cache::pod::Pod>, namespace: Option<String>) -> Self {
+    pub(crate) fn new(host: Client, pods: Store<crate::cache::pod::Pod>, namespace: Option<String>) -> Self {
         Self {
             host,
             pods,
@@ -118,7 +113,7 @@ impl OwnPodLookup {
     }
 
     /// The inventory. It is read again if it has expired, or if the pod cache shows a change to one of Drydock's pods.
-    pub async fn read(&self) -> Arc<OwnPodInventory> {
+    pub(crate) async fn read(&self) -> Arc<OwnPodInventory> {
         let last = lock(&self.last).clone();
         let mut scope = OwnPodScope::default();
         if let Some((at, versions, inventory)) = last {

@@ -7,11 +7,11 @@
 //! When another program drains a node, [`node_labels`] keeps drydock-controller's pods from returning to that node, and
 //! [`exemptions`] keeps their PDB from blocking the drain.
 
-pub mod decisions;
-pub mod exemptions;
-pub mod inventory;
-pub mod node_labels;
-pub mod rescue;
+pub(crate) mod decisions;
+pub(crate) mod exemptions;
+pub(crate) mod inventory;
+pub(crate) mod node_labels;
+pub(crate) mod rescue;
 
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ use crate::runtime::work_queue::Outcome;
 const WORKERS: usize = 2;
 
 /// Adds the handlers and the workers.
-pub fn register(registry: &mut Registry) {
+pub(crate) fn register(registry: &mut Registry) {
     let context = Arc::clone(&registry.context);
     let nodes = context.stores.nodes.clone();
     let queue = registry.queue("cordonedlabels", move |name: &String| {

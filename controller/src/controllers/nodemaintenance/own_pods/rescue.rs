@@ -41,18 +41,17 @@ const READINESS_GRACE: SignedDuration = SignedDuration::from_secs(20);
 
 /// The nodes on which a pod that Drydock needs may be waiting for a CSI or CNI DaemonSet pod.
 #[derive(Debug, Default)]
-pub struct RescuedNodes(Mutex<BTreeSet<String>>);
+pub(crate) struct RescuedNodes(Mutex<BTreeSet<String>>);
 
 impl RescuedNodes {
     /// Whether a pod that Drydock needs may be waiting for a DaemonSet pod on this node.
-    #[must_use]
-    pub fn contains(&self, node: &str) -> bool {
+    pub(crate) fn contains(&self, node: &str) -> bool {
         lock(&self.0).contains(node)
     }
 }
 
 /// Checks Drydock's pods periodically, until `cancel` fires. `host` must be a client that may write without the leader's Lease.
-pub async fn run(
+pub(crate) async fn run(
     context: Arc<Context>,
     host: Client,
     lookup: Arc<OwnPodLookup>,

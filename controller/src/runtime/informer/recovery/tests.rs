@@ -53,7 +53,7 @@ async fn the_first_success_after_an_outage_ends_the_backoff_of_all_watches_once(
     for _ in 0..5 {
         let (informer, store) = Informer::<ConfigMap>::new(|_| {});
         let informer = informer.of_server(&recovery, WatchImportance::Essential);
-        tokio::spawn(informer.run(server(&is_up), cancel.clone()));
+        tokio::spawn(informer.run_as(std::convert::identity, server(&is_up), cancel.clone()));
         stores.push(store);
         sleep(Duration::from_secs(1)).await;
     }

@@ -1,7 +1,5 @@
 //! Tests which nodes a rollout starts, and when.
 
-use std::assert_matches;
-
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{COMPLETE, MAX_LISTED_NODES};
 use drydock_drain::rollout::{RolloutNodeMetadata, entries};
@@ -52,13 +50,16 @@ fn nodes_go_one_by_one_and_nothing_is_left() {
 #[test]
 fn the_slot_is_stored_before_the_child_is_created() {
     let mut world = World::new(1, &json!({}));
-    assert_matches!(world.plan().0[..], [Call::Write(_, Write::Finalizers(_))]);
+    assert!(matches!(
+        world.plan().0[..],
+        [Call::Write(_, Write::Finalizers(_))]
+    ));
     world.round();
     let (calls, _) = world.plan();
-    assert_matches!(
+    assert!(matches!(
         calls[..2],
         [Call::Status(..), Call::Write(_, Write::CreateMaintenance(_))]
-    );
+    ));
 }
 
 #[test]
