@@ -11,7 +11,6 @@ macro_rules! checks {
         /// What a finding is about. Match on this enum without a wildcard, so that a new variant is never treated as harmless by
         /// default.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-        #[expect(missing_docs, reason = "docs/reference/check.md describes them")]
         pub enum Check { $($name,)* }
 
         impl Check {
@@ -19,7 +18,6 @@ macro_rules! checks {
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// The check's name.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
             }
@@ -47,19 +45,16 @@ checks! {
 
 impl Check {
     /// Whether the finding says that a workload loses its last ready replica, or a Service its last ready endpoint.
-    #[must_use]
     pub const fn is_outage(self) -> bool {
         matches!(self, Self::SingleReplica | Self::AllReplicas | Self::LastEndpoint)
     }
 
     /// Whether the finding says that the pod's replacement can land on the cordoned node.
-    #[must_use]
     pub const fn is_about_cordon(self) -> bool {
         matches!(self, Self::ComesBack | Self::ToleratesEverything)
     }
 
     /// Whether the pod is evicted although the finding blocks the drain.
-    #[must_use]
     pub const fn blocks_after_eviction(self) -> bool {
         self.is_about_cordon()
             || matches!(
@@ -69,7 +64,6 @@ impl Check {
     }
 
     /// Whether the finding is about the PDBs of a pod.
-    #[must_use]
     pub const fn is_about_budgets(self) -> bool {
         matches!(
             self,
@@ -85,7 +79,6 @@ impl Check {
 
     /// Whether the finding is about a broken EvictionHook or EvictionInterceptor, or predicts that a hook's concurrency limit
     /// (its `group`) blocks the eviction. If that makes the pod wait, a requester's deadline ends the wait.
-    #[must_use]
     pub const fn is_about_interceptors(self) -> bool {
         matches!(
             self,
@@ -100,7 +93,6 @@ impl Check {
     }
 
     /// Whether the finding is about a PDB that allows no disruption, usually even before the drain has evicted any pod.
-    #[must_use]
     pub const fn is_blocking_budget(self) -> bool {
         matches!(self, Self::BudgetNever | Self::BudgetExhausted)
     }

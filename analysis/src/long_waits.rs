@@ -41,7 +41,6 @@ impl PodWaits<'_> {
 
 /// Warns of the workloads whose pods on one node can wait for `drain_timeout` or longer, the longest wait first. The first few
 /// get a sentence each, and a last sentence counts the rest.
-#[must_use]
 pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     let escalation = facts.spec.escalation.as_ref();
     let skips_after = escalation.and_then(|steps| steps.skip_interceptors_after_seconds);

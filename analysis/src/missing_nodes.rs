@@ -24,14 +24,12 @@ pub struct MissingNodes {
 
 impl MissingNodes {
     /// The warning for this maintenance. It is derived from the maintenance's status, so it needs no permission to read nodes.
-    #[must_use]
     pub fn of(maintenance: &NodeMaintenance) -> Option<Self> {
         Self::among(maintenance, &[])
     }
 
     /// Like `of`, but the warning also points out a likely mistake: the selector uses the name of one of `nodes` as a hostname
     /// label value, while that node's label differs.
-    #[must_use]
     pub fn among(maintenance: &NodeMaintenance, nodes: &[Node]) -> Option<Self> {
         let (name, missing) = (
             maintenance.metadata.name.as_ref()?,
@@ -89,21 +87,18 @@ impl MissingNodes {
     }
 
     /// The names of the few nodes that the caller should read and pass to [`Self::among`].
-    #[must_use]
     pub fn nodes_to_read(maintenance: &NodeMaintenance) -> Vec<&str> {
         UnmatchedEntries::of(maintenance)
             .map_or_else(Vec::new, |missing| missing.hostnames().take(MAX_NAMED).collect())
     }
 
     /// Like [`Self::of`], but `None` unless the maintenance's selector lists this node.
-    #[must_use]
     pub fn naming(maintenance: &NodeMaintenance, node: &str) -> Option<Self> {
         let nodes = named_nodes(maintenance.spec.node_selector.as_ref()?)?;
         Self::of(maintenance).filter(|_| nodes.contains_key(node))
     }
 
     /// The message followed by the advice, and the command.
-    #[must_use]
     pub fn into_hint(self) -> (String, Option<String>) {
         (format!("{} {}", self.message, self.advice), Some(self.command))
     }

@@ -20,7 +20,6 @@ struct CompressedBlock {
 
 impl PackedText {
     /// The text as it was packed.
-    #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8(self.bytes()).unwrap_or_default()
     }

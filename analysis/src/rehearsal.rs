@@ -55,7 +55,6 @@ pub struct SurgeCandidate {
 
 impl SurgeCandidate {
     /// The candidate for a Deployment; `None` if the Deployment's selector is invalid.
-    #[must_use]
     pub fn of_deployment(deployment: &Deployment) -> Option<Self> {
         let spec = &deployment.spec;
         let template = spec.template.metadata.clone();
@@ -70,7 +69,6 @@ impl SurgeCandidate {
 
     /// The candidate for an Argo Rollout; `None` if the Rollout's selector is invalid or missing. `deployment` finds the
     /// candidate of a Deployment by its namespace and name, from which the Rollout may take its template and its selector.
-    #[must_use]
     pub fn of_rollout<'a>(
         rollout: &ArgoRollout,
         deployment: impl FnOnce(&str, &str) -> Option<&'a Self>,
@@ -116,21 +114,17 @@ impl SurgeCandidate {
         })
     }
 
-    /// Its namespace.
-    #[must_use]
     pub fn namespace(&self) -> &str {
         self.metadata.namespace.as_deref().unwrap_or_default()
     }
 
     /// Its name as kubectl writes it, such as `deployment/web`.
-    #[must_use]
     pub fn name(&self) -> String {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         format!("{}/{name}", self.kind.kind().to_lowercase())
     }
 
     /// Whether the ReplicaSet belongs to this workload, and has a pod that a surge would replace, or is replacing.
-    #[must_use]
     pub fn runs(&self, set: &PodOwner, detached: &DetachedOwners) -> bool {
         let owner = pods::controller(&set.metadata).map(|owner| &owner.uid);
         (set.status.ready_replicas > 0 || detached.contains(&set.metadata))
@@ -138,7 +132,6 @@ impl SurgeCandidate {
     }
 
     /// The name of the pod's ReplicaSet, if the pod is a ready replica of this workload, and is not being surged already.
-    #[must_use]
     pub fn replica_set_of<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
         let is_replica = pod_fields::workload(pod) == Some(self.name())
             && pod_fields::is_ready(pod)
@@ -155,7 +148,6 @@ pub struct DetachedOwners(BTreeSet<String>);
 
 impl DetachedOwners {
     /// The owners of those of these pods that are detached.
-    #[must_use]
     pub fn of(pods: &[ObjectMeta]) -> Self {
         let uids = |pod| {
             Some([
@@ -167,7 +159,6 @@ impl DetachedOwners {
     }
 
     /// Whether this workload or ReplicaSet is one of them.
-    #[must_use]
     pub fn contains(&self, owner: &ObjectMeta) -> bool {
         owner.uid.as_ref().is_some_and(|uid| self.0.contains(uid))
     }
@@ -191,7 +182,6 @@ pub struct SurgeRules {
 
 impl SurgeRules {
     /// Whether these rules allow a surge of the workload's pods. The controller checks more, such as their topology spread.
-    #[must_use]
     pub fn surges(&self, candidate: &SurgeCandidate, namespace: &Namespace) -> bool {
         self.method(candidate, namespace) == Some(SurgeMethod::Surge)
     }
@@ -239,7 +229,6 @@ impl SurgeRules {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodOwner {
-    /// Its metadata.
     pub metadata: ObjectMeta,
     spec: PodOwnerSpec,
     status: PodOwnerStatus,
@@ -247,7 +236,6 @@ pub struct PodOwner {
 
 impl PodOwner {
     /// A label of its pod template.
-    #[must_use]
     pub fn pod_label(&self, key: &str) -> Option<&str> {
         self.spec.template.pointer("/metadata/labels")?.get(key)?.as_str()
     }
@@ -268,7 +256,6 @@ struct PodOwnerStatus {
 }
 
 /// The EvictionRequest that the bridge (our eviction webhook) creates when this user evicts the pod.
-#[must_use]
 pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
     let (target, asked) = (
         PodToRequest::of(pod, &RequestLabels::default()),
@@ -283,7 +270,6 @@ pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
 }
 
 /// The strategic merge patch with which the controller detaches the pod from its ReplicaSet.
-#[must_use]
 pub fn detach(pod: &Pod, set: &PodOwner, owner: &SurgeCandidate, now: Timestamp) -> Value {
     let detachment = Detachment {
         replica_set: set.metadata.name.clone().unwrap_or_default(),
@@ -303,14 +289,12 @@ pub fn detach(pod: &Pod, set: &PodOwner, owner: &SurgeCandidate, now: Timestamp)
 }
 
 /// The pod that Kubernetes' ReplicaSet controller creates.
-#[must_use]
 pub fn replacement(set: &PodOwner) -> Value {
     pod_from_template(set, "ReplicaSet", &set.metadata, None)
 }
 
 /// The pod that would replace a pod of this workload. `kind` is the kind of the pod's owner, so `ReplicaSet` for a Deployment.
 /// A current pod, `sibling`, supplies the owner and the generated labels, which admission may look at.
-#[must_use]
 pub fn successor(workload: &PodOwner, kind: &str, sibling: Option<&Pod>) -> Value {
     let sibling = sibling.map(|pod| &pod.metadata);
     let owner = sibling.and_then(pods::controller).map(|owner| ObjectMeta {

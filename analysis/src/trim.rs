@@ -51,7 +51,6 @@ struct SkimmedManager<'a> {
 /// and most of its memory once parsed.
 ///
 /// A set is kept if it shows who set a pod's `nodeName` or who cordoned a node.
-#[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
     let shorten = || {
         let managers = serde_json::from_str::<Skimmed<'_>>(json)
@@ -109,13 +108,11 @@ fn name_only(metadata: ObjectMeta) -> ObjectMeta {
 }
 
 /// The same pod in less memory. Cloning drops the spare capacity that parsing leaves in the pod's `Vec`s.
-#[must_use]
 pub fn pod(pod: &Pod) -> Pod {
     pod.clone()
 }
 
 /// A node without its lists of images and volumes. Its `managedFields` say only who cordoned it, and when.
-#[must_use]
 pub fn node(mut node: Node) -> Node {
     node.metadata.managed_fields = cordon_fields(&node);
     if let Some(status) = &mut node.status {
@@ -125,7 +122,6 @@ pub fn node(mut node: Node) -> Node {
 }
 
 /// A Service with only its owners, its ports, and what [`CountedService::of`](drydock_drain::pods::services::CountedService::of) reads.
-#[must_use]
 pub fn service(service: Service) -> Service {
     Service {
         metadata: ObjectMeta {
@@ -145,7 +141,6 @@ pub fn service(service: Service) -> Service {
 }
 
 /// A PVC with only its name, namespace, time of deletion and spec.
-#[must_use]
 pub fn claim(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
         metadata: ObjectMeta {
@@ -158,7 +153,6 @@ pub fn claim(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
 }
 
 /// A `PersistentVolume` with an empty `spec.csi`, and with only its name and zone in its metadata.
-#[must_use]
 pub fn volume(mut volume: PersistentVolume) -> PersistentVolume {
     let labels = entries(volume.metadata.labels.as_ref(), |key| {
         ZONE_LABELS.as_flattened().contains(&key)
@@ -174,7 +168,6 @@ pub fn volume(mut volume: PersistentVolume) -> PersistentVolume {
 }
 
 /// An HPA without its metrics, behavior and status.
-#[must_use]
 pub fn autoscaler(mut autoscaler: HorizontalPodAutoscaler) -> HorizontalPodAutoscaler {
     metadata(&mut autoscaler.metadata);
     (

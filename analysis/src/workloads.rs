@@ -441,7 +441,6 @@ pub struct Workloads(BTreeMap<(String, String), WorkloadSummary>);
 
 impl Workloads {
     /// Keeps what reports need of these objects.
-    #[must_use]
     pub fn new(
         deployments: &[Deployment],
         rollouts: &[ArgoRollout],
@@ -456,7 +455,6 @@ impl Workloads {
     }
 
     /// Like [`Self::new`], from Deployments and StatefulSets that were summarized one by one as they were read.
-    #[must_use]
     pub fn join(
         workloads: impl IntoIterator<Item = WorkloadSummary>,
         rollouts: &[ArgoRollout],

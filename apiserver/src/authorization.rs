@@ -63,7 +63,6 @@ impl fmt::Debug for Authorizer {
 impl Authorizer {
     /// An authorizer that asks kube-apiserver through `reviews`. A path in `always_allow` that ends in `*` matches every path
     /// with that prefix.
-    #[must_use]
     pub fn new(reviews: Arc<Reviews>, always_allow: Vec<String>, metrics: Metrics) -> Self {
         Self {
             reviews,
@@ -95,9 +94,6 @@ impl Authorizer {
 
     /// Like [`Self::decide`], but also returns the authorizer's reason, even if the request is allowed. `earlier` says who has
     /// already authorized the same user, verb and object.
-    ///
-    /// # Errors
-    /// As for [`Self::decide`].
     pub(crate) async fn decide_with_reason(
         &self,
         review: &AccessReview,
@@ -116,7 +112,6 @@ impl Authorizer {
     }
 
     /// Whether the request is for a path in the always-allow list, which needs no review.
-    #[must_use]
     pub fn is_always_allowed(&self, attributes: &Attributes) -> bool {
         match attributes {
             Attributes::Path { path, .. } => self.always_allow.iter().any(|rule| matches_rule(rule, path)),
@@ -161,7 +156,6 @@ pub(crate) fn review_failure_response(otherwise: ApiError, error: Arc<HostError>
 }
 
 /// The 403 for a review that was not allowed.
-#[must_use]
 pub fn denial(review: &AccessReview, reason: &str) -> ApiError {
     match &review.attributes {
         Attributes::Path { verb, path } => ApiError::denied_path(&review.user.name, verb, path, reason),
@@ -181,7 +175,6 @@ pub fn denial(review: &AccessReview, reason: &str) -> ApiError {
 }
 
 /// The attributes for the `SubjectAccessReview` of a request.
-#[must_use]
 pub fn attributes(info: &RequestInfo, query: &Query) -> Attributes {
     let Some(r) = &info.resource else {
         return Attributes::Path {

@@ -218,9 +218,6 @@ pub(crate) fn etcd_options(config: &EtcdConfig, encryption: &Encryption) -> Etcd
 }
 
 /// Opens the store, whose values are encrypted and decrypted by `encryption`.
-///
-/// # Errors
-/// [`OpenError`].
 pub async fn open(config: &StorageConfig, encryption: &Encryption) -> Result<ServerStore, OpenError> {
     match &config.etcd {
         None => open_rocks(config, encryption).await.map(ServerStore::Rocks),

@@ -35,9 +35,6 @@ pub trait CommandLine: Parser {
 }
 
 /// Parses a command line, program name first, together with the environment and the configuration file.
-///
-/// # Errors
-/// [`ConfigError`].
 pub fn parse<L: CommandLine>(mut arguments: Vec<OsString>) -> Result<L, ConfigError> {
     let line = L::try_parse_from(&arguments).map_err(ConfigError::Flags)?;
     let (Some(path), Some(matches)) = (line.config_file(), drydock_connect::flags::given::<L>(&arguments))

@@ -49,7 +49,6 @@ impl fmt::Debug for Health {
 
 impl HealthBuilder {
     /// Starts with the checks `ping` and `log`, which always pass.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
             .check("ping", HealthCheckScope::All, || Ok(()))
@@ -94,7 +93,6 @@ impl HealthBuilder {
     }
 
     /// Returns the collected checks.
-    #[must_use]
     pub fn build(self) -> Health {
         Health(self.0.into())
     }
@@ -112,7 +110,6 @@ impl OnceFlag {
     }
 
     /// Whether the flag is set.
-    #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.get().is_some()
     }
@@ -158,14 +155,12 @@ fn endpoint(path: &str) -> Option<(HealthEndpoint, Option<&str>)> {
 }
 
 /// Whether the path is one of the health paths or below one.
-#[must_use]
 pub fn is_health_path(path: &str) -> bool {
     endpoint(path).is_some()
 }
 
 impl Health {
     /// Responds to a request for a health path. Returns `None` for other paths, and for a check that the endpoint does not have.
-    #[must_use]
     pub fn respond(&self, path: &str, query: &Query) -> Option<Response<Bytes>> {
         let (endpoint, check) = endpoint(path)?;
         match check {
@@ -185,7 +180,6 @@ impl Health {
     }
 
     /// Whether `/readyz` passes.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.checks(HealthEndpoint::Readyz)
             .all(|check| (check.probe)().is_ok())

@@ -141,25 +141,20 @@ impl Metrics {
     }
 
     /// The metric labels of a request; `None` unless it is for a served resource, `/healthz`, `/livez` or `/readyz`.
-    #[must_use]
     pub fn labels(&self, info: &RequestInfo, dry_run: bool) -> Option<RequestLabels> {
         RequestLabels::of(&self.served, info, dry_run)
     }
 
     /// The metrics of the audit log.
-    #[must_use]
     pub fn audit(&self) -> &AuditMetrics {
         &self.audit
     }
 
     /// The metrics of flow control.
-    #[must_use]
     pub fn flow(&self) -> &FlowMetrics {
         &self.flow
     }
 
-    /// The metrics of admission.
-    #[must_use]
     pub fn admission(&self) -> &AdmissionMetrics {
         &self.admission
     }
@@ -183,7 +178,6 @@ impl Metrics {
     }
 
     /// Counts a watch as open until the returned guard is dropped, and then as an answered request.
-    #[must_use]
     pub fn long_running(&self, labels: RequestLabels, code: u16, received: Instant) -> LongRunning {
         self.long_running.get_or_create(&labels.plain()).inc();
         LongRunning {
@@ -195,7 +189,6 @@ impl Metrics {
     }
 
     /// Counts a request as being handled until the returned guard is dropped.
-    #[must_use]
     pub fn in_flight(&self, mutating: bool) -> InFlight {
         let request_kind = if mutating { "mutating" } else { "readOnly" };
         let gauge = self.in_flight.get_or_create_owned(&KindLabels { request_kind });

@@ -71,9 +71,6 @@ const CLOSE_GRACE: Duration = Duration::from_secs(10);
 const NODE_NAME: &str = "NODE_NAME";
 
 /// Serves as an aggregated API server of a cluster, until a signal arrives or a part of the server fails.
-///
-/// # Errors
-/// [`RunError`].
 pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
     telemetry::init(&config.server.log)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
@@ -214,7 +211,6 @@ struct AccessControl {
 
 impl ServerBase {
     /// Creates the base of a server. Only `resources` can appear in the labels of its request metrics.
-    #[must_use]
     pub fn new(clock: Arc<dyn Clock>, resources: &[Arc<Resource>]) -> Self {
         let mut registry = Registry::default();
         let served: Vec<ServedResource> = resources
@@ -243,9 +239,6 @@ impl ServerBase {
     ///
     /// The server is generic over its storage backend, but this function is not. That way the server is compiled once, in this
     /// crate, whichever mode of serving calls it.
-    ///
-    /// # Errors
-    /// [`RunError`].
     #[must_use = "futures do nothing unless awaited"]
     pub fn serve(
         self,
@@ -294,9 +287,6 @@ impl ServerBase {
     }
 
     /// Starts everything except the listener. `address` is the address that the listener is bound to.
-    ///
-    /// # Errors
-    /// [`RunError`].
     pub async fn assemble<S: Backend>(
         mut self,
         config: &ServerConfig,

@@ -57,7 +57,6 @@ pub enum CommandError {
     /// The command is for the embedded store only.
     #[error("storage {command} is for RocksDB only: {instead}")]
     RocksOnly {
-        /// The command.
         command: &'static str,
         /// What to do instead.
         instead: &'static str,
@@ -128,9 +127,6 @@ impl From<StoreError> for CommandError {
 }
 
 /// Runs a command and prints its report.
-///
-/// # Errors
-/// [`CommandError`].
 pub async fn run(command: StorageCommand) -> Result<(), CommandError> {
     let store = command.store().map(StorageFlags::validated).transpose()?;
     let encryption = Encryption::load(store.and_then(|store| store.encryption)).await?;

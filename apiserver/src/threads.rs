@@ -131,7 +131,6 @@ pub struct CpuHeavy<F> {
 
 impl<F> CpuHeavy<F> {
     /// Wraps `inner`, so that polling it does not block the runtime's other tasks.
-    #[must_use]
     pub fn new(inner: F) -> Self {
         Self::with_permits(inner, &HEAVY_PERMITS)
     }

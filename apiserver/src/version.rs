@@ -9,7 +9,6 @@ use serde::Serialize;
 pub const GIT_VERSION: &str = concat!("v1.37.0-drydock.", env!("CARGO_PKG_VERSION"));
 
 /// Operating system and architecture, as Go names them: `linux/amd64`.
-#[must_use]
 pub fn platform() -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -35,7 +34,6 @@ struct Version {
 }
 
 /// The response to `GET /version`.
-#[must_use]
 pub fn respond() -> Response<Bytes> {
     let version = Version {
         major: "1",

@@ -128,10 +128,6 @@ pub struct IgnoredFlags {
 impl ConnectionFlags {
     /// Reads the kubeconfig and makes a client. Nothing is sent to the cluster yet, but the kubeconfig's credential plugin may
     /// run.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Kubeconfig`].
     pub async fn connect(&self) -> Result<Session, Error> {
         let target = Target::like_kubectl(self.kubeconfig.as_deref(), self.clone().overrides())
             .await

@@ -43,7 +43,6 @@ pub enum ControllerLiveness {
 impl ControllerLiveness {
     /// Judges from the controller's Lease and pods. `now` must be the cluster's time, because a laptop's clock can be minutes
     /// off.
-    #[must_use]
     pub fn of(lease: Option<&Lease>, controllers: &[Pod], now: Timestamp) -> Self {
         if controllers
             .iter()
@@ -78,7 +77,6 @@ impl ControllerLiveness {
 
     /// A message if the controller is or may be down. If the Lease is missing or unreadable, the controller is suspected once an
     /// object has waited too long for its first status. `unseen_since` is that object's creation time.
-    #[must_use]
     pub fn problem(&self, unseen_since: Option<Timestamp>, now: Timestamp) -> Option<&str> {
         match self {
             Self::Running(_) | Self::Handover => None,

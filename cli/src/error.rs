@@ -68,7 +68,6 @@ impl ExitStatus {
     ];
 
     /// The numeric exit code.
-    #[must_use]
     pub const fn code(self) -> u8 {
         self as u8
     }
@@ -215,7 +214,6 @@ pub enum Error {
 
 impl Error {
     /// The exit code.
-    #[must_use]
     pub fn exit_status(&self) -> ExitStatus {
         match self {
             Self::WaitEnded { cause, .. } => cause.exit_status(),
@@ -248,13 +246,11 @@ impl Error {
     }
 
     /// Whether the error says that an object does not exist.
-    #[must_use]
     pub const fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound(_))
     }
 
     /// Whether the error is `Forbidden` or `Unauthorized`. After such an error, some commands continue without the data.
-    #[must_use]
     pub const fn is_forbidden(&self) -> bool {
         matches!(self, Self::Forbidden(_) | Self::Unauthorized(_))
     }

@@ -26,10 +26,6 @@ pub(crate) fn print(text: &str) -> Result<(), Error> {
 
 /// Like [`print()`], but a closed pipe is not an error. It is for a command that prints between its writes to the cluster, and
 /// that must not stop halfway because a reader such as `head` has exited.
-///
-/// # Errors
-///
-/// [`Error::Io`].
 pub(crate) fn print_step(text: &str) -> Result<(), Error> {
     match print(text) {
         Err(Error::OutputClosed) => Ok(()),
@@ -60,10 +56,6 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
 }
 
 /// Prints `data` as JSON, YAML or names. For the text formats, prints the result of `text` instead.
-///
-/// # Errors
-///
-/// As [`print_as`].
 pub(crate) fn print_as_or(
     format: Option<Format>,
     data: &impl Serialize,
@@ -139,7 +131,6 @@ pub(crate) fn by_namespace(names: &[String]) -> String {
 }
 
 /// Wraps the objects in a `List`, unless there is exactly one.
-#[must_use]
 pub(crate) fn list(mut objects: Vec<Value>) -> Value {
     match (objects.pop(), objects.is_empty()) {
         (Some(only), true) => only,
@@ -152,7 +143,6 @@ pub(crate) fn list(mut objects: Vec<Value>) -> Value {
 }
 
 /// Objects as a `List`.
-#[must_use]
 pub(crate) fn as_list(objects: &[Value]) -> Value {
     serde_json::json!({"apiVersion": "v1", "kind": "List", "items": objects})
 }

@@ -32,7 +32,6 @@ pub enum TextStyle {
     Bad,
     /// Worth a look.
     Warning,
-    /// A heading.
     Heading,
     /// Less important.
     Faint,
@@ -40,7 +39,6 @@ pub enum TextStyle {
 
 impl Colour {
     /// Wraps the text in the escape sequences for this style. With `Off`, returns the text unchanged.
-    #[must_use]
     pub fn paint(self, meaning: TextStyle, text: &str) -> String {
         let code = match (self, meaning) {
             (Self::Off, _) => return text.to_owned(),
@@ -66,7 +64,6 @@ pub struct Terminal {
 impl Terminal {
     /// Detects the capabilities from whether standard output is a terminal, and from the environment variables `TERM` and
     /// `NO_COLOR` (<https://no-color.org>).
-    #[must_use]
     pub fn detect() -> Self {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_none_or(|term| term.is_empty() || term == "dumb");
@@ -86,7 +83,6 @@ impl Terminal {
     }
 
     /// The terminal's columns and rows. They are queried on each call, because the window can be resized.
-    #[must_use]
     pub fn size() -> (usize, usize) {
         match terminal_size_of(std::io::stdout()) {
             Some((Width(columns), Height(rows))) => (columns.into(), rows.into()),
@@ -106,7 +102,6 @@ pub fn note(text: &str) {
 
 /// Cuts a line to a number of columns; a cut line ends with `~`. Also applies [`printable`], so that text from the cluster cannot
 /// control the terminal.
-#[must_use]
 pub fn cut(line: &str, columns: usize) -> String {
     let clean = printable(line);
     if clean.chars().count() <= columns {
@@ -118,7 +113,6 @@ pub fn cut(line: &str, columns: usize) -> String {
 }
 
 /// How many rows a line takes on a terminal of this width, not counting its colour escape sequences.
-#[must_use]
 pub fn shown_lines(line: &str, columns: usize) -> usize {
     textwrap::core::display_width(line)
         .div_ceil(columns.max(1))
@@ -126,7 +120,6 @@ pub fn shown_lines(line: &str, columns: usize) -> usize {
 }
 
 /// Shortens a name by cutting out its middle, since the names in a node pool differ at their end.
-#[must_use]
 pub fn cut_middle(name: &str, columns: usize) -> String {
     let length = name.chars().count();
     let (head, tail) = (columns.div_ceil(2), columns / 2);
@@ -138,7 +131,6 @@ pub fn cut_middle(name: &str, columns: usize) -> String {
 
 /// Replaces newlines and tabs with spaces, and shows `?` for any other character that controls the terminal or the direction of
 /// writing.
-#[must_use]
 pub fn printable(text: &str) -> String {
     text.chars()
         .map(|character| match character {
@@ -151,7 +143,6 @@ pub fn printable(text: &str) -> String {
 }
 
 /// Breaks a text into lines of at most `columns`, at spaces where possible. A width below 10 counts as 10.
-#[must_use]
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     // Names and flags contain hyphens and slashes, and must stay in one piece.
     let options = Options::new(columns.max(10))
@@ -165,13 +156,11 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
 
 /// [`wrap`] for text that quotes what users wrote. Continued lines get a prefix, so that none can be mistaken for the plugin's
 /// advice or commands.
-#[must_use]
 pub fn wrap_untrusted(text: &str, columns: usize) -> Vec<String> {
     wrap_with(text, columns, CONTINUED)
 }
 
 /// [`wrap`] with this ASCII text before each continued line.
-#[must_use]
 pub fn wrap_with(text: &str, columns: usize, prefix: &str) -> Vec<String> {
     let mut lines = wrap(text, columns.saturating_sub(prefix.len()));
     for line in lines.iter_mut().skip(1) {

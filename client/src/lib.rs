@@ -3,6 +3,9 @@
 //! The kinds of `coordination.k8s.io/v1alpha3` work with `kube::Api`. Your program chooses the version feature of
 //! `k8s-openapi`. Without the default feature `sdk`, this crate has only the types.
 
+// Other people's programs import this crate, and no other of the workspace.
+#![warn(missing_docs, clippy::must_use_candidate, clippy::missing_errors_doc)]
+
 pub mod cause;
 #[cfg(feature = "sdk")]
 pub mod drain;

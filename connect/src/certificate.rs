@@ -40,7 +40,6 @@ impl Rejected {
     }
 
     /// The rejection behind a failed handshake, if there is one.
-    #[must_use]
     pub fn of(error: &io::Error) -> Option<&Self> {
         match error.get_ref()?.downcast_ref()? {
             Error::Other(OtherError(other)) => other.downcast_ref(),
@@ -56,7 +55,6 @@ impl From<Rejected> for Error {
 }
 
 /// The [`Rejected`] behind a failed handshake, else the error itself.
-#[must_use]
 pub fn handshake_error(error: io::Error) -> BoxError {
     match Rejected::of(&error) {
         Some(rejected) => rejected.clone().into(),

@@ -49,7 +49,6 @@ pub struct Options {
 
 impl Options {
     /// HTTP/1.1, with client-go's connect timeout.
-    #[must_use]
     pub const fn new(agent: &'static str) -> Self {
         Self {
             agent,

@@ -85,7 +85,6 @@ pub(crate) fn chain<'a>(
 }
 
 /// The messages of an error and its sources, each once.
-#[must_use]
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     chain(error)
         .map(ToString::to_string)

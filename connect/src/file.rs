@@ -19,9 +19,6 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 }
 
 /// As [`read`], without blocking the runtime.
-///
-/// # Errors
-/// As for [`read`].
 pub async fn read_in_background(path: &Path) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     tokio::task::spawn_blocking(move || read(path)).await?
@@ -42,9 +39,6 @@ pub fn read_up_to(stream: impl Read, max_mib: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Reads a text file.
-///
-/// # Errors
-/// As for [`read`] and [`decode`].
 pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
     decode(&read(path)?).map(Cow::into_owned)
 }
@@ -71,7 +65,6 @@ pub(crate) fn decode_lossy(bytes: &[u8]) -> (Cow<'_, str>, bool) {
 
 /// The limits with which a YAML file is parsed. They apply to the text with its aliases expanded, so the aliases need none of
 /// their own. By default the parser rejects many aliases of one anchor, which generated files have.
-#[must_use]
 pub fn yaml_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {

@@ -11,7 +11,6 @@ use clap::{Arg, ArgMatches, Command, Parser};
 pub struct List<T>(Vec<T>);
 
 /// The items of all values of a flag.
-#[must_use]
 pub fn items<T: Clone>(lists: &[List<T>]) -> Vec<T> {
     lists.iter().flat_map(|list| &list.0).cloned().collect()
 }
@@ -50,7 +49,6 @@ impl ValueParserFactory for List<String> {
 
 /// The flags that a command line and the environment set, up to the first invalid one. `None` if the command line asks for the
 /// help or the version.
-#[must_use]
 pub fn given<P: Parser>(arguments: &[OsString]) -> Option<ArgMatches> {
     P::command()
         .ignore_errors(true)

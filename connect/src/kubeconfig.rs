@@ -42,7 +42,6 @@ struct Named {
 
 /// A context of a kubeconfig.
 #[derive(Clone, Default, Deserialize)]
-#[expect(missing_docs, reason = "the fields of the file format")]
 pub struct Context {
     pub cluster: Option<String>,
     pub user: Option<String>,
@@ -52,7 +51,6 @@ pub struct Context {
 /// A cluster of a kubeconfig.
 #[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "the fields of the file format")]
 pub struct Cluster {
     pub server: Option<String>,
     pub proxy_url: Option<String>,
@@ -67,7 +65,6 @@ pub struct Cluster {
 /// A user of a kubeconfig.
 #[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "the fields of the file format")]
 pub struct User {
     pub token: Option<String>,
     pub username: Option<String>,

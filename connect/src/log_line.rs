@@ -9,7 +9,6 @@ pub struct LogLine<W>(W);
 
 impl LogLine<Stderr> {
     /// For `with_writer`.
-    #[must_use]
     pub fn stderr() -> Self {
         Self(io::stderr())
     }

@@ -40,7 +40,6 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Raises the soft limit of open files, which containerd 2 leaves at 1024. Returns the limit; `None` means that there is none.
 #[cfg(unix)]
-#[must_use]
 pub fn raise_file_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -53,7 +52,6 @@ pub fn raise_file_limit() -> Option<u64> {
 }
 
 /// How many of the wanted connections fit under a limit of open files. Half of that stays free for the program's own calls and files.
-#[must_use]
 pub fn connection_limit(wanted: usize, files: Option<u64>) -> usize {
     let half = files.and_then(|files| usize::try_from(files / 2).ok());
     half.map_or(wanted, |half| half.min(wanted))
@@ -136,9 +134,6 @@ impl fmt::Debug for Certificates {
 
 impl Certificates {
     /// Reads the files.
-    ///
-    /// # Errors
-    /// [`TlsError::Read`].
     pub async fn read(
         source: CertificateSource,
         client_authority: Option<PathBuf>,
@@ -178,13 +173,11 @@ impl Certificates {
     }
 
     /// The serving certificate, without its intermediates.
-    #[must_use]
     pub fn leaf(&self) -> Option<CertificateDer<'static>> {
         CertificateDer::from_pem_slice(&self.contents[0]).ok()
     }
 
     /// The path and the content of the CA file.
-    #[must_use]
     pub fn client_authority(&self) -> Option<(&Path, &[u8])> {
         Some((self.client_authority.as_deref()?, &self.contents[2]))
     }

@@ -56,9 +56,6 @@ impl Target {
     }
 
     /// For a command: this file, else `KUBECONFIG`, else `~/.kube/config`, else the pod's service account.
-    ///
-    /// # Errors
-    /// As for [`Self::load`].
     pub async fn like_kubectl(kubeconfig: Option<&Path>, flags: Overrides) -> Result<Self, Error> {
         let mut paths = Vec::new();
         let config = if let Some(path) = kubeconfig.filter(|path| !path.as_os_str().is_empty()) {
@@ -121,7 +118,6 @@ impl Target {
     }
 
     /// The name of the kubeconfig's context, if one is in use.
-    #[must_use]
     pub fn context(&self) -> Option<&str> {
         self.context.as_deref()
     }
@@ -151,13 +147,11 @@ impl Target {
     }
 
     /// False with `disable-compression`. Asking for compressed responses is up to the caller.
-    #[must_use]
     pub const fn allows_compression(&self) -> bool {
         self.allows_compression
     }
 
     /// Whether calls are waiting for a new credential.
-    #[must_use]
     pub fn is_logging_in(&self) -> bool {
         self.credentials.is_renewing()
     }
@@ -168,13 +162,11 @@ impl Target {
     }
 
     /// A client with connections of its own. Deadlines, and retries after 429 or 5xx, are up to the caller.
-    #[must_use]
     pub fn client(&self, options: Options) -> kube::Client {
         self.builder(options).build()
     }
 
     /// [`Self::client`], open for further layers.
-    #[must_use]
     pub fn builder(&self, options: Options) -> ClientBuilder<Service> {
         let transport = Transport::new(Arc::clone(&self.dialer), Arc::clone(&self.credentials), options);
         let agent = HeaderValue::from_static(options.agent);

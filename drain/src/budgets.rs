@@ -38,14 +38,11 @@ pub enum PdbVerdict {
     NotComputable(String),
 }
 
-/// The name of a budget.
-#[must_use]
 pub fn name(budget: &PodDisruptionBudget) -> &str {
     budget.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// The budgets that select the pod.
-#[must_use]
 pub fn of_pod<'a>(pod: &Pod, budgets: &'a [PodDisruptionBudget]) -> Vec<&'a PodDisruptionBudget> {
     let none = BTreeMap::new();
     let labels = pod.metadata.labels.as_ref().unwrap_or(&none);
@@ -57,13 +54,11 @@ pub fn of_pod<'a>(pod: &Pod, budgets: &'a [PodDisruptionBudget]) -> Vec<&'a PodD
 }
 
 /// The budget's selector; `None` if it is missing or invalid. Such a budget selects no pod.
-#[must_use]
 pub fn selector_of(budget: &PodDisruptionBudget) -> Option<Selector> {
     Selector::try_from(budget.spec.as_ref()?.selector.as_ref()?).ok()
 }
 
 /// Whether the budget selects a pod of this namespace and these labels.
-#[must_use]
 pub fn selects(budget: &PodDisruptionBudget, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
     let written = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     budget.metadata.namespace.as_deref().unwrap_or_default() == namespace
@@ -85,7 +80,6 @@ pub enum EvictionHealth {
 
 impl EvictionHealth {
     /// The health of a pod in this state.
-    #[must_use]
     pub fn new(phase: Option<&str>, is_terminating: bool, is_ready: bool) -> Self {
         if is_terminating || matches!(phase, Some("Pending" | "Succeeded" | "Failed")) {
             Self::NotRunning
@@ -97,7 +91,6 @@ impl EvictionHealth {
     }
 
     /// The health of the pod.
-    #[must_use]
     pub fn of(pod: &Pod) -> Self {
         let mut conditions = pod
             .status
@@ -113,7 +106,6 @@ impl EvictionHealth {
 
 /// Whether a pod with this health can be evicted without using one of the PDB's allowed disruptions. Assumes that no other PDB
 /// selects the pod.
-#[must_use]
 pub fn exempts(budget: &PodDisruptionBudget, health: EvictionHealth) -> bool {
     let policy = budget
         .spec
@@ -133,13 +125,11 @@ pub fn exempts(budget: &PodDisruptionBudget, health: EvictionHealth) -> bool {
 ///
 /// Such a PDB allows the eviction of its last ready pod. But once that pod is unready, the PDB by default rejects the eviction.
 /// With a PDB that requires a healthy pod, the eviction API treats an unready pod no worse than if it were still ready.
-#[must_use]
 pub fn requires_no_pod(budget: &PodDisruptionBudget) -> bool {
     requires_at_most(budget, 0)
 }
 
 /// Whether the PDB's status is current, counts at least one pod, and requires no more than `healthy` healthy pods.
-#[must_use]
 pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
     let is_computed = !matches!(
         verdict(budget),
@@ -152,21 +142,18 @@ pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
 }
 
 /// Whether `status.disruptedPods` lists the pod with this name. Kubernetes then does not count the pod as healthy.
-#[must_use]
 pub fn lists(budget: &PodDisruptionBudget, pod: &str) -> bool {
     let mut disrupted = budget.status.iter().flat_map(|status| &status.disrupted_pods);
     disrupted.any(|pods| pods.contains_key(pod))
 }
 
 /// Whether the PDB [`lists`] the pod, and has enough healthy pods without it. The pod then needs no further disruption.
-#[must_use]
 pub fn holds_disruption(budget: &PodDisruptionBudget, pod: &str) -> bool {
     let healthy = budget.status.as_ref().and_then(|status| status.current_healthy);
     lists(budget, pod) && requires_at_most(budget, healthy.unwrap_or_default())
 }
 
 /// Why the eviction API would now reject the eviction of a pod that these PDBs select; `None` if the PDBs allow it.
-#[must_use]
 pub fn rejection(health: EvictionHealth, selecting: &[&PodDisruptionBudget]) -> Option<Reason> {
     match selecting {
         [] => None,
@@ -182,7 +169,6 @@ pub fn rejection(health: EvictionHealth, selecting: &[&PodDisruptionBudget]) -> 
 }
 
 /// What the budget means for an eviction now.
-#[must_use]
 pub fn verdict(budget: &PodDisruptionBudget) -> PdbVerdict {
     let Some(status) = &budget.status else {
         return PdbVerdict::NotObserved;
@@ -217,7 +203,6 @@ pub fn verdict(budget: &PodDisruptionBudget) -> PdbVerdict {
 ///
 /// `None` if the PDB has no `minAvailable`, allows a disruption already, or has a status that is outdated or cannot be computed.
 /// For a percentage, also `None` if it is 100%, or if the PDB already counts that many replicas.
-#[must_use]
 pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
     let (PdbVerdict::Never { expected: 1.. } | PdbVerdict::Exhausted { .. }) = verdict(budget) else {
         return None;
@@ -245,7 +230,6 @@ fn has_limit(budget: &PodDisruptionBudget) -> bool {
 }
 
 /// The PDB's [`verdict`] as a sentence.
-#[must_use]
 pub fn describe(budget: &PodDisruptionBudget) -> String {
     let name = truncated(name(budget));
     match verdict(budget) {
@@ -286,7 +270,6 @@ pub fn describe(budget: &PodDisruptionBudget) -> String {
 }
 
 /// What the PDBs that select one pod mean for its eviction, as a sentence. There must be at least one.
-#[must_use]
 pub fn describe_all(selecting: &[&PodDisruptionBudget]) -> String {
     if let [only] = selecting {
         return describe(only);
@@ -299,7 +282,6 @@ pub fn describe_all(selecting: &[&PodDisruptionBudget]) -> String {
 }
 
 /// Since when the PDB has allowed a disruption, if it does.
-#[must_use]
 pub fn allows_disruption_since(budget: &PodDisruptionBudget) -> Option<Timestamp> {
     let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
     let allowed = conditions.find(|one| one.type_ == "DisruptionAllowed" && one.status == "True")?;

@@ -36,7 +36,6 @@ impl HeartbeatPolicy {
     ///
     /// The server fills in the request's default, so that value expresses no wish of the requester, and must not cut short
     /// the time that the application's owner has asked for.
-    #[must_use]
     pub fn window(self, of_request: Duration) -> Duration {
         match self.deadline {
             Some(own)
@@ -320,7 +319,6 @@ pub fn of_pod(
 /// Whether the controller has postponed the eviction, as for a pod that has taken on new work since its hook completed.
 ///
 /// Ignore the result for a terminating pod. This function reads a status message, and that message remains after the eviction.
-#[must_use]
 pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
     let mut reports = status.interceptors.iter();
     !status.is_condition_true(BLOCKED)

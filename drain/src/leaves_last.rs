@@ -32,7 +32,6 @@ pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot m
 
 /// Why a pod's replacement cannot run on any other node. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant's message describes it")]
 pub enum NodePin {
     #[error("its template names its node")]
     Template,
@@ -81,14 +80,12 @@ impl NodePin {
 
     /// Whether the pin is certain, and not just assumed because a volume has not been read. An unpinned pod still waits for the
     /// surge of a pod whose pin is only assumed.
-    #[must_use]
     pub const fn is_known(&self) -> bool {
         !matches!(self, Self::Unread(_))
     }
 
     /// Whether the pin can be expected to last for the whole drain of this node. A pin by labels does not last on Karpenter's
     /// nodes, since Karpenter adds a node with the labels that a pod needs.
-    #[must_use]
     pub fn lasts_for_drain(&self, node: &Node) -> bool {
         match self {
             Self::Template | Self::Volume(_) => true,
@@ -102,7 +99,6 @@ impl NodePin {
     ///
     /// Of two pods whose evictions are both delayed, one that is pinned by labels leaves before one with another kind of pin. The
     /// former may still get a surge, because an autoscaler may add a node with those labels.
-    #[must_use]
     pub fn stays_for(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| *other == Self::Labels && *self != Self::Labels)
     }
@@ -137,7 +133,6 @@ pub struct DelayedNeighbor {
 /// a hook of its own.
 ///
 /// Without a pin, `is_delayed` is ignored, so the caller itself must keep a pod with a surge or a hook from waiting.
-#[must_use]
 pub fn stays_for(pin: Option<&NodePin>, is_delayed: bool, other: &DelayedNeighbor) -> bool {
     match pin {
         // Do not wait: the other pod's replacement needs a pinned pod of this node, possibly this one, so waiting could deadlock.
@@ -173,14 +168,12 @@ fn filter(selector: &NodeSelector) -> impl Fn(&Node) -> bool + use<> {
 }
 
 /// The volume's required node affinity; `None` if every node can use the volume.
-#[must_use]
 pub fn nodes_of(volume: &PersistentVolume) -> Option<&NodeSelector> {
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()
 }
 
 /// The node labels and names that [`NodePin::of`] and [`confining_terms`] read. `NodePin::of` may also check whether a node is
 /// ready and schedulable, which these criteria do not cover.
-#[must_use]
 pub fn node_criteria<'a>(template: &'a PodSpec, volumes: &[(&str, &'a NodeSelector)]) -> NodeCriteria<'a> {
     let affinity = template
         .affinity
@@ -204,7 +197,6 @@ pub fn affinity_terms(template: &PodSpec) -> impl Iterator<Item = &PodAffinityTe
 }
 
 /// Whether the pod must run near other pods. Its replacement may then have to wait until those have moved.
-#[must_use]
 pub fn has_required_affinity(template: &PodSpec) -> bool {
     affinity_terms(template).next().is_some()
 }
@@ -223,7 +215,6 @@ pub fn confining_terms<'a, 'n>(
 
 /// Whether `other`, running on `node`, satisfies this pod affinity term of `pod` on that node. The term's `namespaceSelector`
 /// sees only the label with the namespace's name.
-#[must_use]
 pub fn is_met_by(term: &PodAffinityTerm, pod: &ObjectMeta, other: &ObjectMeta, node: &Node) -> bool {
     // Reuse the anti-affinity matcher: an affinity term selects pods and domains in the same way.
     let term = AntiAffinity::new(slice::from_ref(term), pod);
@@ -242,7 +233,6 @@ pub struct LeavesLast {
 
 impl LeavesLast {
     /// Why the pod leaves last, as a clause.
-    #[must_use]
     pub fn cause(&self) -> String {
         self.pin
             .as_ref()

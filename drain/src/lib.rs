@@ -38,7 +38,7 @@
 //!
 //! # Helpers
 //!
-//! - `metadata`: reading an annotation.
+//! - [`metadata`]: reading an annotation.
 //! - [`phrases`]: the words that Drydock reads back from its own messages, such as how an interceptor ended.
 //! - [`text`]: names, times, shell commands and advice in messages.
 

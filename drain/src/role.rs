@@ -11,7 +11,6 @@ use crate::surge::has_detachment_metadata;
 /// coordinator starts. Replicas are owned by a ReplicaSet, unless a surge has detached them.
 ///
 /// Given a workload's metadata, this tells whether a Deployment or an Argo Rollout controls that workload.
-#[must_use]
 pub fn is_worker_of_workload(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| ReplicaSetOwner::of(owner).is_some()) && !has_detachment_metadata(pod)
 }

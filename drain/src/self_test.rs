@@ -27,7 +27,6 @@ pub const NAMESPACE_FLAG: &str = "--eviction-bridge-self-test-namespace";
 
 /// The Eviction that a probe posts as a dry run. No pod has this UID, so the probe could not evict a pod even if it were not a
 /// dry run.
-#[must_use]
 pub fn probe() -> Value {
     json!({
         "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD},
@@ -51,7 +50,6 @@ impl ProbeResult {
     ///
     /// kube-apiserver returns only the first denial of its validating webhooks, but the warnings of all of them.
     /// <https://github.com/kubernetes/apiserver/blob/v0.37.2/pkg/admission/plugin/webhook/validating/dispatcher.go>
-    #[must_use]
     pub fn of<'a>(code: u16, warnings: impl IntoIterator<Item = &'a str>, body: &[u8]) -> Self {
         let status: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |pointer| status.pointer(pointer).and_then(Value::as_str);
@@ -78,7 +76,6 @@ impl ProbeResult {
 }
 
 /// The name of the webhook that has denied a call, or that has failed closed. kube-apiserver reports the name only in the message.
-#[must_use]
 pub fn rejecting_webhook(message: &str) -> Option<&str> {
     let starts = [
         "admission webhook \"",
@@ -111,7 +108,6 @@ pub struct BridgeUntested {
 
 impl BridgeUntested {
     /// The note that the Lease's current holder has recorded.
-    #[must_use]
     pub fn of(lease: &Lease) -> Option<Self> {
         note_of_holder(lease, UNTESTED_ANNOTATION)
     }
@@ -130,13 +126,11 @@ pub struct BridgeFailure {
 
 impl BridgeFailure {
     /// The failure that the Lease's current holder has recorded.
-    #[must_use]
     pub fn of(lease: &Lease) -> Option<Self> {
         note_of_holder(lease, FAILURE_ANNOTATION)
     }
 
     /// The value of the annotation.
-    #[must_use]
     pub fn to_annotation(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }

@@ -21,7 +21,6 @@ pub const MESSAGE: &str = "Drydock's server is unavailable, and a stand-in answe
     Find the cause: kubectl drydock doctor";
 
 /// The name of drydock-apiserver's Service, given the Service that an `APIService` names, which may be the stand-in's.
-#[must_use]
 pub fn server_service(registered: &str) -> &str {
     if registered == SERVICE {
         SERVER_SERVICE
@@ -31,7 +30,6 @@ pub fn server_service(registered: &str) -> &str {
 }
 
 /// Whether the discovery document of a version is the stand-in's.
-#[must_use]
 pub fn has_answered(discovery: &Value) -> bool {
     let verbs = discovery.pointer("/resources/0/verbs").and_then(Value::as_array);
     verbs.is_some_and(|verbs| *verbs == [VERB])

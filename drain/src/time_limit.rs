@@ -22,7 +22,6 @@ pub const IDLE_INTERCEPTOR_TIME: SignedDuration = SignedDuration::from_secs(5);
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 /// The part of a time limit that is set aside for the draining program's polling and the kubelet's cleanup.
-#[must_use]
 pub fn margin(limit: SignedDuration) -> SignedDuration {
     (limit / 10).clamp(MIN_MARGIN, MAX_MARGIN)
 }
@@ -32,7 +31,6 @@ pub fn margin(limit: SignedDuration) -> SignedDuration {
 ///
 /// The result is at least the [`margin`], so that surges have time to start their replacements. Starting those is also the
 /// fastest way to make a PDB allow the evictions.
-#[must_use]
 pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDuration {
     limit
         .saturating_sub(reserve.saturating_add(margin(limit)))
@@ -40,7 +38,6 @@ pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDur
 }
 
 /// The duration of a `terminationGracePeriodSeconds`, with Kubernetes' default if it is not set.
-#[must_use]
 pub fn grace_period(seconds: Option<i64>) -> SignedDuration {
     SignedDuration::from_secs(seconds.unwrap_or(DEFAULT_GRACE_SECONDS).max(0))
 }
@@ -49,7 +46,6 @@ pub fn grace_period(seconds: Option<i64>) -> SignedDuration {
 ///
 /// The pods are evicted in rounds, as many at a time as the PDB allows. Each round waits for its replacements to start, and also
 /// takes `overhead`. `starts` has an entry for each drained pod that is ready: its startup time, if known.
-#[must_use]
 pub fn wait_behind_pdb(
     pod: &ObjectMeta,
     grace: SignedDuration,

@@ -49,13 +49,11 @@ impl AdmissionWebhook {
     }
 
     /// Its path with this secret.
-    #[must_use]
     pub fn path(self, secret: u128) -> String {
         format!("{}/{secret:0SECRET_DIGITS$x}", self.route)
     }
 
     /// The path that kube-apiserver calls, if that is this webhook's route followed by a secret.
-    #[must_use]
     pub fn secret_path(self, client: &WebhookClientConfig) -> Option<&str> {
         let path = match (&client.service, &client.url) {
             (Some(service), _) => service.path.as_deref()?,
@@ -67,7 +65,6 @@ impl AdmissionWebhook {
 }
 
 /// The text without the secrets of any paths in it. kube-apiserver quotes the URL of a webhook that has failed closed.
-#[must_use]
 pub fn without_secrets(text: &str) -> String {
     AdmissionWebhook::ALL
         .iter()

@@ -36,7 +36,6 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug> Object fo
 /// The cluster, and Drydock's namespace in it.
 pub(crate) struct Host {
     pub(crate) client: Client,
-    /// The client for watches.
     pub(crate) watches: Client,
     pub(crate) namespace: String,
 }

@@ -18,7 +18,6 @@ pub trait Clock: Debug + Send + Sync {
     fn now(&self) -> Timestamp;
 }
 
-/// The system clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
@@ -38,7 +37,6 @@ pub struct ManualClock(Mutex<Timestamp>);
 
 impl ManualClock {
     /// A clock set to `now`.
-    #[must_use]
     pub const fn new(now: Timestamp) -> Self {
         Self(Mutex::new(now))
     }

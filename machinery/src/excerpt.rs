@@ -18,7 +18,6 @@ const REST: &str = "...";
 /// assert_eq!(cut("longer", 5), "longe...");
 /// assert_eq!(cut("äö", 3), "ä...");
 /// ```
-#[must_use]
 pub fn cut(text: &str, max_bytes: usize) -> Cow<'_, str> {
     if text.len() <= max_bytes {
         return Cow::Borrowed(text);
@@ -32,7 +31,6 @@ pub fn cut(text: &str, max_bytes: usize) -> Cow<'_, str> {
 /// ```
 /// assert_eq!(drydock_machinery::excerpt::print(&serde_json::json!([1, 2, 3]), 4), "[1,2...");
 /// ```
-#[must_use]
 pub fn print(value: &dyn Display, max_bytes: usize) -> String {
     let mut printed = Printed {
         text: String::new(),

@@ -130,9 +130,6 @@ impl Expression {
 
     /// Evaluates the condition. Blocks until it is done, which includes waiting for other evaluations: call it where
     /// blocking is allowed.
-    ///
-    /// # Errors
-    /// See [`EvaluateError`].
     pub fn evaluate(&self, variables: &[(&str, &Value)]) -> Result<bool, EvaluateError> {
         self.evaluate_counting(variables).0
     }

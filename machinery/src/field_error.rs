@@ -31,13 +31,11 @@ pub struct FieldPath(String);
 
 impl FieldPath {
     /// The object as a whole, printed `<nil>`.
-    #[must_use]
     pub const fn root() -> Self {
         Self(String::new())
     }
 
     /// A member of the object.
-    #[must_use]
     pub fn new(name: &str) -> Self {
         Self(name.to_owned())
     }
@@ -143,13 +141,11 @@ impl FieldError {
     }
 
     /// The field is missing or empty. `detail` may be empty, here and in the other constructors.
-    #[must_use]
     pub fn required(path: &FieldPath, detail: &str) -> Self {
         Self::without_value(Kind::Required, path, detail)
     }
 
     /// The value violates a rule.
-    #[must_use]
     pub fn invalid(path: &FieldPath, value: impl Into<Value>, detail: &str) -> Self {
         Self::with_value(Kind::Invalid, path, value, detail)
     }
@@ -166,13 +162,11 @@ impl FieldError {
     }
 
     /// The value has the wrong type.
-    #[must_use]
     pub fn type_invalid(path: &FieldPath, value: impl Into<Value>, detail: &str) -> Self {
         Self::with_value(Kind::TypeInvalid, path, value, detail)
     }
 
     /// The value is not one of `supported`, which are listed in the order given.
-    #[must_use]
     pub fn not_supported(path: &FieldPath, value: impl Into<Value>, supported: &[&str]) -> Self {
         let listed: Vec<String> = supported.iter().map(|text| quoted(text)).collect();
         let detail = if listed.is_empty() {
@@ -184,19 +178,16 @@ impl FieldError {
     }
 
     /// The field must not be set, or must not change, under these circumstances.
-    #[must_use]
     pub fn forbidden(path: &FieldPath, detail: &str) -> Self {
         Self::without_value(Kind::Forbidden, path, detail)
     }
 
     /// The value occurs earlier in the list.
-    #[must_use]
     pub fn duplicate(path: &FieldPath, value: impl Into<Value>) -> Self {
         Self::with_value(Kind::Duplicate, path, value, "")
     }
 
     /// The text has more than `max_bytes` bytes. The body does not contain the text.
-    #[must_use]
     pub fn too_long(path: &FieldPath, max_bytes: usize) -> Self {
         let unit = if max_bytes == 1 { "byte" } else { "bytes" };
         Self::without_value(
@@ -207,7 +198,6 @@ impl FieldError {
     }
 
     /// The list has `actual` items, more than `max`.
-    #[must_use]
     pub fn too_many(path: &FieldPath, actual: usize, max: usize) -> Self {
         let unit = if max == 1 { "item" } else { "items" };
         Self::with_value(
@@ -219,13 +209,11 @@ impl FieldError {
     }
 
     /// The reason of the cause in a `Status`.
-    #[must_use]
     pub const fn reason(&self) -> &'static str {
         self.kind.reason()
     }
 
     /// The path of the field, as text.
-    #[must_use]
     pub fn field(&self) -> &str {
         &self.field
     }
@@ -240,7 +228,6 @@ impl FieldError {
     }
 
     /// The error without the field: the message of the cause in a `Status`.
-    #[must_use]
     pub fn body(&self) -> &str {
         &self.body
     }
@@ -259,7 +246,6 @@ fn printed(value: &Value) -> String {
 }
 
 /// Text in double quotes, escaped as Go's `%q` does.
-#[must_use]
 pub fn quoted(text: &str) -> String {
     use fmt::Write as _;
 

@@ -48,7 +48,6 @@ use crate::names::AllowedNames;
 pub struct RuleSource<'a> {
     /// The name of the interceptor.
     pub name: &'a str,
-    /// Its priority.
     pub priority: i32,
     /// Whether it has the role `controller`.
     pub is_controller: bool,
@@ -67,7 +66,6 @@ impl<'a> From<&'a EvictionInterceptor> for RuleSource<'a> {
 /// An interceptor of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interceptor {
-    /// Its name.
     pub name: String,
     /// Its priority; imperative eviction, which is always last, has none.
     pub priority: Option<i32>,
@@ -103,7 +101,6 @@ pub struct TooManyInterceptors {
 
 /// The order of a pod's interceptors. `acting_hooks` are the names of those among the rules that call the pod or run a Job.
 /// `allowed` contains the reserved names that may be used.
-#[must_use]
 pub fn resolve(sources: &Declarations<'_>, acting_hooks: &[&str], allowed: &AllowedNames) -> Resolved {
     let mut collector = Collector {
         declarations: Vec::new(),

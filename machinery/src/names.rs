@@ -22,7 +22,6 @@ const LABEL_VALUE_REGEX: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
 const HTTP_PATH_REGEX: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
 
 /// Validates an RFC 1123 label: at most 63 lower-case letters, digits and dashes.
-#[must_use]
 pub fn dns_label_errors(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     if value.len() > MAX_LABEL_BYTES {
@@ -43,7 +42,6 @@ pub fn dns_label_errors(value: &str) -> Vec<String> {
 }
 
 /// Validates an RFC 1123 subdomain: labels joined by dots, at most 253 bytes.
-#[must_use]
 pub fn dns_subdomain_errors(value: &str) -> Vec<String> {
     subdomain_errors(value, "characters")
 }
@@ -80,7 +78,6 @@ pub(crate) fn as_prefix(prefix: &str) -> String {
 
 /// Validates a label key, also called a qualified name: an optional subdomain and `/`, then at most 63 letters, digits,
 /// `-`, `_` and `.`.
-#[must_use]
 pub fn label_key_errors(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     let shape = || {
@@ -136,7 +133,6 @@ pub fn unique_key_errors<'a>(name: &'a str, seen: &mut BTreeSet<&'a str>, path: 
 }
 
 /// Validates a label value: empty, or at most 63 letters, digits, `-`, `_` and `.`.
-#[must_use]
 pub fn label_value_errors(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     if value.len() > MAX_LABEL_BYTES {
@@ -221,7 +217,6 @@ impl Extend<String> for AllowedNames {
 
 impl AllowedNames {
     /// Validates the name of a requester or interceptor.
-    #[must_use]
     pub fn validate(&self, path: &FieldPath, name: &str) -> ErrorList {
         if name.is_empty() {
             return FieldError::required(path, "").into();

@@ -84,7 +84,6 @@ fn drop_owners(object: &mut Value, when: &str) -> Option<String> {
 }
 
 /// Validates the metadata of a new object, after name generation.
-#[must_use]
 pub fn validate_create(object: &Value, namespaced: bool) -> ErrorList {
     let metadata = Metadata::of(object);
     let path = FieldPath::new("metadata");
@@ -96,7 +95,6 @@ pub fn validate_create(object: &Value, namespaced: bool) -> ErrorList {
 }
 
 /// Validates the metadata of an update, after fields that clients cannot change were restored.
-#[must_use]
 pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (Metadata::of(new), Metadata::of(old));
     let path = FieldPath::new("metadata");
@@ -134,7 +132,6 @@ pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// Validates only `metadata.managedFields`, for an object that was validated before they were recorded.
-#[must_use]
 pub fn validate_managed_fields(object: &Value) -> ErrorList {
     let entries = Metadata::of(object).items("managedFields");
     managed_fields_errors(entries, &FieldPath::new("metadata.managedFields"))
@@ -412,7 +409,6 @@ fn managed_fields_errors(entries: &[Value], path: &FieldPath) -> ErrorList {
 }
 
 /// Validates a field manager: the `fieldManager` option of a write, or the manager of an entry of `managedFields`.
-#[must_use]
 pub fn validate_field_manager(manager: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if manager.len() > MAX_FIELD_MANAGER_BYTES {

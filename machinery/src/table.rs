@@ -64,7 +64,6 @@ impl Column {
     );
 
     /// A column that is always shown.
-    #[must_use]
     pub const fn new(name: &'static str, type_: ColumnType, description: &'static str) -> Self {
         Self {
             name,
@@ -83,7 +82,6 @@ impl Column {
 }
 
 /// The cell of [`Column::NAME`].
-#[must_use]
 pub fn name_of(object: &Value) -> Cell {
     object
         .pointer("/metadata/name")
@@ -92,7 +90,6 @@ pub fn name_of(object: &Value) -> Cell {
 }
 
 /// The cell of [`Column::AGE`].
-#[must_use]
 pub fn age_of(object: &Value, now: Timestamp) -> Cell {
     let created = object
         .pointer("/metadata/creationTimestamp")
@@ -101,7 +98,6 @@ pub fn age_of(object: &Value, now: Timestamp) -> Cell {
 }
 
 /// The human readable duration since a time.
-#[must_use]
 pub fn time_since(moment: Option<Timestamp>, now: Timestamp) -> String {
     moment.map_or_else(
         || UNKNOWN.to_owned(),
@@ -110,7 +106,6 @@ pub fn time_since(moment: Option<Timestamp>, now: Timestamp) -> String {
 }
 
 /// The human readable duration until a time; empty if there is none.
-#[must_use]
 pub fn time_until(moment: Option<Timestamp>, now: Timestamp) -> String {
     moment.map_or_else(String::new, |moment| human_duration(moment.duration_since(now)))
 }

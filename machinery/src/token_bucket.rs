@@ -29,7 +29,6 @@ impl<T: Copy + Ord + Add<Duration, Output = T> + Sub<Duration, Output = T>> Toke
     ///
     /// # Panics
     /// If `per_second` is not positive.
-    #[must_use]
     pub fn new(per_second: f64, burst: u32, now: T) -> Self {
         let interval = Duration::from_secs_f64(1.0 / per_second);
         Self {
@@ -40,14 +39,12 @@ impl<T: Copy + Ord + Add<Duration, Output = T> + Sub<Duration, Output = T>> Toke
     }
 
     /// Takes a token; `false` if there is none.
-    #[must_use]
     pub fn take(&self, now: T) -> bool {
         self.reserve(now, Duration::ZERO).is_some()
     }
 
     /// Takes the next token, and returns the time from which it may be used. If that is more than `max_wait` away, takes no
     /// token and returns `None`.
-    #[must_use]
     pub fn reserve(&self, now: T, max_wait: Duration) -> Option<T> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.now = state.now.max(now);

@@ -82,7 +82,6 @@ impl Default for Session {
 
 impl Session {
     /// A connection on which nothing was sent yet.
-    #[must_use]
     pub fn new() -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(RECEIVE_BYTES)
@@ -149,7 +148,6 @@ impl Session {
     }
 
     /// How many bytes are to be sent.
-    #[must_use]
     pub fn outgoing_bytes(&self) -> usize {
         self.0.get_ref().outgoing.len()
     }

@@ -32,7 +32,6 @@ pub(crate) struct Offer {
 
 pub(crate) struct Agent {
     pub(crate) client: Client,
-    /// The client for watches.
     pub(crate) watches: Client,
     pub(crate) node_name: String,
     pub(crate) boot_id: String,

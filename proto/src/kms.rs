@@ -3,7 +3,6 @@
 /// Version 2.
 pub mod v2 {
     #![expect(
-        missing_docs,
         clippy::pedantic,
         reason = "generated from api.proto, which documents the fields"
     )]

@@ -51,7 +51,6 @@ pub enum FieldKind {
 
 impl Field {
     /// A field with one value.
-    #[must_use]
     pub const fn one(number: u32, name: &'static str, kind: FieldKind) -> Self {
         Self {
             number,
@@ -62,7 +61,6 @@ impl Field {
     }
 
     /// A field with a list of values.
-    #[must_use]
     pub const fn list(number: u32, name: &'static str, kind: FieldKind) -> Self {
         Self {
             number,
@@ -75,7 +73,6 @@ impl Field {
 
 impl Message {
     /// The field with this number.
-    #[must_use]
     pub fn field(&self, number: u64) -> Option<&'static Field> {
         let at = self
             .fields
@@ -85,20 +82,17 @@ impl Message {
     }
 
     /// Whether it is `intstr.IntOrString`, which is a number or a string in JSON.
-    #[must_use]
     pub fn is_int_or_string(&self) -> bool {
         std::ptr::eq(self, &raw const UTIL_INTSTR_INT_OR_STRING)
     }
 
     /// The name without the package.
-    #[must_use]
     pub fn short_name(&self) -> &'static str {
         self.name.rsplit('.').next().unwrap_or(self.name)
     }
 }
 
 /// The message of a kind in a version of group `coordination.k8s.io`; none if the version has no protobuf form.
-#[must_use]
 pub fn message_of_kind(version: &str, kind: &str) -> Option<&'static Message> {
     let name = format!("k8s.io.api.coordination.{version}.{kind}");
     let at = MESSAGES

@@ -3,7 +3,6 @@
 /// Records of format version 1.
 pub mod v1 {
     #![expect(
-        missing_docs,
         clippy::pedantic,
         reason = "generated from record.proto, which documents the fields"
     )]

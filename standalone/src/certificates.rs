@@ -61,9 +61,6 @@ pub enum CertificateError {
 impl Certificates {
     /// Loads the certificates from a data directory; generates them if one is missing or will not work for long. Only the
     /// owner can read the files.
-    ///
-    /// # Errors
-    /// [`CertificateError`].
     pub(crate) fn load_or_generate(data_dir: &Path, now: Timestamp) -> Result<Self, CertificateError> {
         let folder = data_dir.join(FOLDER);
         match Self::load(&folder)? {

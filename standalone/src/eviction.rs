@@ -159,7 +159,6 @@ static EVICTION: Message = Message {
     ],
 };
 
-/// The options of an Eviction.
 fn options_of(eviction: &Value, namespace: &str, name: &str) -> Result<DeleteOptions, ApiError> {
     let (api_version, kind) = (text(eviction, "/apiVersion"), text(eviction, "/kind"));
     if !matches!((api_version, kind), ("policy/v1" | "", "Eviction" | "")) {

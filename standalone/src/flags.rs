@@ -45,7 +45,6 @@ pub struct StandaloneConfig {
 
 impl StandaloneFlags {
     /// The path of the configuration file, if any.
-    #[must_use]
     pub fn config_file(&self) -> Option<&Path> {
         self.server.config_file()
     }

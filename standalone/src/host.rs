@@ -52,7 +52,6 @@ pub(crate) struct StandaloneHost<S: Store> {
 impl<S: Store> StandaloneHost<S> {
     /// A host over a store. `client_ca` signs client certificates, and `built_in` are the group-versions the host serves.
     /// Returns the queue of reported events, too.
-    #[must_use]
     pub(crate) fn new(
         store: S,
         client_ca: TrustBundle,

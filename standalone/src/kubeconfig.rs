@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use crate::certificates::{ADMIN, Certificates, write_private};
 
 /// The kubeconfig of the admin of a server at `url`.
-#[must_use]
 pub(crate) fn render(url: &str, certificates: &Certificates) -> String {
     let encode = |pem: &str| STANDARD.encode(pem);
     format!(

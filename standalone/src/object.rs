@@ -15,12 +15,10 @@ pub(crate) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// An integer in an object.
 pub(crate) fn integer(object: &Value, pointer: &str) -> Option<i64> {
     object.pointer(pointer).and_then(Value::as_i64)
 }
 
-/// A time in an object.
 pub(crate) fn time(object: &Value, pointer: &str) -> Option<Timestamp> {
     text(object, pointer).parse().ok()
 }
@@ -33,7 +31,6 @@ pub(crate) fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
         .map_or_default(Vec::as_slice)
 }
 
-/// The labels of an object.
 pub(crate) fn labels(object: &Value) -> BTreeMap<String, String> {
     let members = object
         .pointer("/metadata/labels")
@@ -64,7 +61,6 @@ pub(crate) fn controller(object: &Value) -> Option<&Value> {
         .find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true))
 }
 
-/// A condition of an object.
 pub(crate) fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     items(object, "/status/conditions")
         .iter()
@@ -142,7 +138,6 @@ pub(crate) fn is_terminating(object: &Value) -> bool {
     !text(object, "/metadata/deletionTimestamp").is_empty()
 }
 
-/// Sets a member of an object.
 pub(crate) fn set(object: &mut Value, member: &str, value: Value) {
     if let Value::Object(members) = object {
         members.insert(member.to_owned(), value);

@@ -181,7 +181,6 @@ impl<S: Store> Objects<S> {
         })
     }
 
-    /// Creates an object.
     pub(crate) async fn create(
         &self,
         kind: Kind,

@@ -52,9 +52,6 @@ pub enum RunError {
 
 /// Serves with an embedded host over the server's own storage until a signal arrives. The kubeconfig is written once
 /// the caches are filled.
-///
-/// # Errors
-/// [`RunError`].
 pub async fn serve(mut config: StandaloneConfig) -> Result<(), RunError> {
     telemetry::init(&config.server.log)?;
     tracing::warn!("{WARNING}");

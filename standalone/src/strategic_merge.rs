@@ -93,9 +93,6 @@ impl Place for Named {
 }
 
 /// Applies a patch to an object of a built-in kind.
-///
-/// # Errors
-/// As for [`apply_at`].
 pub(crate) fn apply(document: &Value, patch: &[u8]) -> Result<Patched, PatchError> {
     let place = Named {
         is_budget: document.get("kind").and_then(Value::as_str) == Some("PodDisruptionBudget"),

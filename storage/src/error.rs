@@ -12,7 +12,6 @@ pub enum StoreError {
     /// The revision is older than what is kept: start over from the newest state.
     #[error("revision {requested} is compacted, the oldest kept is {compaction_revision}")]
     Compacted {
-        /// The requested revision.
         requested: Revision,
         /// The oldest revision that can be served.
         compaction_revision: Revision,
@@ -20,7 +19,6 @@ pub enum StoreError {
     /// The revision has not been assigned yet.
     #[error("revision {requested} is in the future, current is {current}")]
     Future {
-        /// The requested revision.
         requested: Revision,
         /// The newest committed revision.
         current: Revision,
@@ -108,7 +106,6 @@ pub enum StoreError {
 
 impl StoreError {
     /// The limit that the store has reached, if that is why it rejects a write.
-    #[must_use]
     pub const fn limit(&self) -> Option<Limit> {
         match self {
             Self::Full { limit, .. } => Some(*limit),
@@ -133,7 +130,6 @@ pub enum Limit {
 
 impl Limit {
     /// Its name in lower case.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Disk => "disk",

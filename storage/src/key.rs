@@ -85,7 +85,6 @@ impl Key {
     }
 
     /// The whole key: `<group>/<resource>/<namespace>/<name>`.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -95,25 +94,21 @@ impl Key {
     }
 
     /// The API group.
-    #[must_use]
     pub fn group(&self) -> &str {
         self.part(0)
     }
 
     /// The plural resource.
-    #[must_use]
     pub fn resource(&self) -> &str {
         self.part(1)
     }
 
     /// The namespace, empty for cluster-scoped resources.
-    #[must_use]
     pub fn namespace(&self) -> &str {
         self.part(2)
     }
 
     /// The object's name.
-    #[must_use]
     pub fn name(&self) -> &str {
         self.part(3)
     }
@@ -149,7 +144,6 @@ pub struct KeyRange {
 
 impl KeyRange {
     /// Every key of the store.
-    #[must_use]
     pub fn all() -> Self {
         Self {
             start: String::new(),
@@ -158,19 +152,15 @@ impl KeyRange {
     }
 
     /// All objects of a resource, in every namespace.
-    #[must_use]
     pub fn resource(group: &str, resource: &str) -> Self {
         Self::prefix(format!("{group}/{resource}/"))
     }
 
     /// All objects of a resource in one namespace.
-    #[must_use]
     pub fn namespace(group: &str, resource: &str, namespace: &str) -> Self {
         Self::prefix(format!("{group}/{resource}/{namespace}/"))
     }
 
-    /// The one key.
-    #[must_use]
     pub fn one(key: &Key) -> Self {
         Self {
             start: key.as_str().to_owned(),
@@ -193,13 +183,11 @@ impl KeyRange {
     }
 
     /// Whether the key is in the range.
-    #[must_use]
     pub fn contains(&self, key: &str) -> bool {
         key >= self.start.as_str() && (self.end.is_empty() || key < self.end.as_str())
     }
 
     /// The bounds of the part of the range after the text `after`; none if it is empty.
-    #[must_use]
     pub(crate) fn bounds_after<'a>(&'a self, after: &'a str) -> Option<(Bound<&'a str>, Bound<&'a str>)> {
         let is_whole = after.is_empty() || after < self.start.as_str();
         let lowest = if is_whole { self.start.as_str() } else { after };

@@ -61,13 +61,11 @@ pub struct MemoryEvents {
 
 impl MemoryStore {
     /// An empty store at [`Revision::INITIAL`].
-    #[must_use]
     pub fn new() -> Self {
         Self::starting_at(Revision::INITIAL)
     }
 
     /// An empty store whose first transaction takes the revision after `revision`, as after a restore.
-    #[must_use]
     fn starting_at(revision: Revision) -> Self {
         let model = Model {
             keys: BTreeMap::new(),

@@ -14,21 +14,18 @@ use prometheus_client::registry::Registry;
 /// Label: the stage of a commit, `queue`, `prepare`, `sync` or `publish`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Stage {
-    /// The stage.
     pub stage: &'static str,
 }
 
 /// Label: the outcome of a transaction, `committed`, `conflict`, `refused`, `unknown`, `busy`, `full`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct EndedAs {
-    /// The outcome.
     pub outcome: &'static str,
 }
 
 /// Label: a unit, `writes` or `bytes`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Unit {
-    /// The unit.
     pub unit: &'static str,
 }
 

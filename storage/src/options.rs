@@ -94,7 +94,6 @@ pub struct Options {
 
 impl Options {
     /// The defaults, for a store in the folder `path`.
-    #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -121,7 +120,6 @@ impl Options {
 
     /// The defaults for tests: any file system, no timed syncs, no ballast, no waiting for the lock, and a disk that never
     /// fills up.
-    #[must_use]
     pub fn for_tests(path: impl Into<PathBuf>) -> Self {
         Self {
             any_file_system: true,

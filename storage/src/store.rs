@@ -34,7 +34,6 @@ impl Value {
     pub const MAX_BYTES: usize = 3 << 19;
 
     /// Replaces a value that failed its checks in the event of its removal: no bytes, no form.
-    #[must_use]
     pub fn unreadable() -> Self {
         Self {
             bytes: Bytes::new(),
@@ -44,7 +43,6 @@ impl Value {
     }
 
     /// Whether this is [`Value::unreadable`].
-    #[must_use]
     pub fn is_unreadable(&self) -> bool {
         self.bytes.is_empty() && self.form.is_empty()
     }
@@ -53,7 +51,6 @@ impl Value {
 /// A value with its place in history.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// The value.
     pub value: Value,
     /// The revision of the create; deletion and recreation start anew.
     pub created: Revision,
@@ -82,7 +79,6 @@ pub enum Write {
 
 impl Write {
     /// The expected revision of the key's last write; none if the key must be absent.
-    #[must_use]
     pub fn base(&self) -> Option<Revision> {
         match self {
             Self::Create(_) => None,
@@ -91,7 +87,6 @@ impl Write {
     }
 
     /// The new value; none for a delete.
-    #[must_use]
     pub fn value(&self) -> Option<&Value> {
         match self {
             Self::Create(value) | Self::Update { value, .. } => Some(value),
@@ -100,7 +95,6 @@ impl Write {
     }
 
     /// As [`Write::value`], by value.
-    #[must_use]
     pub fn into_value(self) -> Option<Value> {
         match self {
             Self::Create(value) | Self::Update { value, .. } => Some(value),
@@ -112,7 +106,6 @@ impl Write {
 /// One conditional write of one key, at one new revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// The key.
     pub key: Key,
     /// What is written, and the condition for it.
     pub write: Write,
@@ -151,19 +144,16 @@ impl Transaction {
     }
 
     /// Create `key` if it is absent.
-    #[must_use]
     pub fn create(key: Key, value: Value) -> Self {
         Self::new(key, Write::Create(value))
     }
 
     /// Replace the value of `key` if it was last written at `base`.
-    #[must_use]
     pub fn update(key: Key, base: Revision, value: Value) -> Self {
         Self::new(key, Write::Update { base, value })
     }
 
     /// Remove `key` if it was last written at `base`.
-    #[must_use]
     pub fn delete(key: Key, base: Revision) -> Self {
         Self::new(key, Write::Delete { base })
     }
@@ -176,7 +166,6 @@ impl Transaction {
 
     /// Whether a full store refuses it. `before` is the length of the value it overwrites; `has_reserve` says whether reports
     /// may still grow.
-    #[must_use]
     pub fn needs_room(&self, before: Option<usize>, has_reserve: bool) -> bool {
         // A create needs room even if its key exists, which `Store::check_room` does not check.
         let before = self.write.base().and(before);
@@ -214,7 +203,6 @@ impl Transaction {
 ///
 /// Each object takes about 500 bytes of memory besides its value, so the limit on bytes alone does not bound the memory of
 /// very small ones. Every store has room for a request for each pod of the largest supported cluster.
-#[must_use]
 pub fn max_objects(limit: u64) -> u64 {
     const MAX_PODS: u64 = 150_000;
     (limit / 1024).max(MAX_PODS)
@@ -296,7 +284,6 @@ pub enum Unread {
 
 impl Unread {
     /// The error of a read of `key`.
-    #[must_use]
     pub fn error(&self, key: &Key) -> StoreError {
         let key = key.to_string();
         match self {
@@ -312,7 +299,6 @@ impl Unread {
     }
 
     /// What an error of a read of one key says; none if it says nothing about the value.
-    #[must_use]
     pub fn of(error: &StoreError) -> Option<Self> {
         match error {
             StoreError::Corrupt { .. } => Some(Self::Corrupted),
@@ -351,7 +337,6 @@ pub enum EventKind {
 pub struct Event {
     /// The revision of the change.
     pub revision: Revision,
-    /// The key.
     pub key: Key,
     /// What the write did.
     pub kind: EventKind,

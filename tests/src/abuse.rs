@@ -63,7 +63,6 @@ pub struct Abuser {
 
 impl Abuser {
     /// A user of a client that speaks HTTP/2, and a collection that the user may read and write.
-    #[must_use]
     pub fn new(client: RawClient, collection: impl Into<String>) -> Self {
         Self {
             client,
@@ -231,7 +230,6 @@ fn p99(durations: &mut [Duration]) -> Duration {
 
 impl Honest {
     /// A client that works on objects of a collection; `object` makes the object of a round.
-    #[must_use]
     pub fn new(
         caller: Caller,
         collection: impl Into<String>,

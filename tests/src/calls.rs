@@ -48,7 +48,6 @@ pub struct Caller {
 
 impl Caller {
     /// A caller with the client's certificate.
-    #[must_use]
     pub fn new(client: RawClient) -> Self {
         Self {
             transport: Transport::Network(client),
@@ -57,7 +56,6 @@ impl Caller {
     }
 
     /// A caller of a server in this process. `dial` opens a connection to it.
-    #[must_use]
     pub fn in_memory(dial: impl Fn() -> DuplexStream + Send + Sync + 'static) -> Self {
         Self {
             transport: Transport::Memory(Arc::new(dial)),
@@ -75,7 +73,6 @@ impl Caller {
     }
 
     /// The protocol of its connections.
-    #[must_use]
     pub fn protocol(&self) -> Protocol {
         match &self.transport {
             Transport::Network(client) => client.protocol(),
@@ -241,7 +238,6 @@ impl Caller {
     }
 }
 
-/// A response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The request, for messages.
@@ -256,7 +252,6 @@ pub struct Response {
 
 impl Response {
     /// The body as text.
-    #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -320,7 +315,6 @@ impl Response {
     }
 
     /// A header's value, or the empty string.
-    #[must_use]
     pub fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -364,9 +358,6 @@ impl Watch {
     }
 
     /// The next event's type and its object's name.
-    ///
-    /// # Errors
-    /// As for [`event`](Self::event).
     pub async fn type_and_name(&mut self) -> Result<(String, String)> {
         let event = self.event().await?;
         let text = |pointer: &str| {

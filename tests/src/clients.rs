@@ -62,7 +62,6 @@ pub async fn eventually<T>(
 /// A certificate and its private key, both PEM.
 #[derive(Clone, Debug)]
 pub struct Credential {
-    /// The certificate.
     pub certificate: String,
     /// Its private key, PKCS #8.
     pub key: String,
@@ -89,9 +88,6 @@ impl Kubectl {
     }
 
     /// Runs kubectl with text on its standard input (`-f -`).
-    ///
-    /// # Errors
-    /// As for [`run`](Self::run).
     pub async fn run_with_input(&self, arguments: &[&str], input: &str) -> Result<Output> {
         let mut child = Command::new(&self.binary)
             .args(arguments)
@@ -134,9 +130,6 @@ impl Kubectl {
 
     /// Waits up to 50 s for what `--for` names, such as `condition=Ready` or `delete`; `what` is like `pod/web`. A
     /// cluster-scoped object has an empty namespace.
-    ///
-    /// # Errors
-    /// As for [`ok`](Self::ok).
     pub async fn wait(&self, what: &str, namespace: &str, condition: &str) -> Result<()> {
         let condition = format!("--for={condition}");
         let mut arguments = vec!["wait", what, &condition, "--timeout=50s"];
@@ -148,9 +141,6 @@ impl Kubectl {
     }
 
     /// Applies objects, written as JSON or YAML, server-side.
-    ///
-    /// # Errors
-    /// As for [`ok`](Self::ok).
     pub async fn apply(&self, objects: &str) -> Result<String> {
         let arguments = ["apply", "--server-side", "-f", "-"];
         succeeded(&arguments, self.run_with_input(&arguments, objects).await?)
@@ -261,13 +251,11 @@ impl RawClient {
     }
 
     /// The server's address.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The protocol that it offers.
-    #[must_use]
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
@@ -334,9 +322,6 @@ impl RawClient {
     }
 
     /// A GET of one path.
-    ///
-    /// # Errors
-    /// As for [`send`](Self::send).
     pub async fn get(&self, path: &str) -> Result<Response<Bytes>> {
         let request = Request::get(path)
             .body(Bytes::new())
@@ -413,9 +398,6 @@ impl Connection {
     }
 
     /// Sends a request and returns as soon as the head of the response has come: for watches.
-    ///
-    /// # Errors
-    /// As for [`send`](Self::send).
     pub async fn stream(&mut self, request: Request<impl Into<Bytes>>) -> Result<Response<Incoming>> {
         let (mut head, body) = request.into_parts();
         let path = head

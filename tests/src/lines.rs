@@ -15,7 +15,6 @@ pub struct Lines {
 
 impl Lines {
     /// Starts at the beginning of a body.
-    #[must_use]
     pub fn new(body: Incoming) -> Self {
         Self {
             body,

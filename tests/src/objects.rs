@@ -9,7 +9,6 @@ pub const GROUP_VERSION: &str = "coordination.k8s.io/v1alpha3";
 pub const ROOT: &str = "/apis/coordination.k8s.io/v1alpha3";
 
 /// A request for the pod `name` with that UID.
-#[must_use]
 pub fn eviction_request(namespace: &str, name: &str, uid: &str) -> Value {
     json!({
         "apiVersion": GROUP_VERSION,
@@ -23,13 +22,11 @@ pub fn eviction_request(namespace: &str, name: &str, uid: &str) -> Value {
 }
 
 /// The path of a namespace's requests.
-#[must_use]
 pub fn requests_of(namespace: &str) -> String {
     format!("{ROOT}/namespaces/{namespace}/evictionrequests")
 }
 
 /// An idle maintenance of the nodes with this host name.
-#[must_use]
 pub fn idle_maintenance(name: &str, node: &str) -> Value {
     json!({
         "apiVersion": GROUP_VERSION,
@@ -42,7 +39,6 @@ pub fn idle_maintenance(name: &str, node: &str) -> Value {
 }
 
 /// A paused rollout of the nodes that [`idle_maintenance`] selects.
-#[must_use]
 pub fn paused_rollout(name: &str, node: &str) -> Value {
     let selector = idle_maintenance(name, node)
         .pointer_mut("/spec/nodeSelector")
@@ -56,7 +52,6 @@ pub fn paused_rollout(name: &str, node: &str) -> Value {
 }
 
 /// An interceptor for pods with this label.
-#[must_use]
 pub fn interceptor(name: &str, app: &str) -> Value {
     json!({
         "apiVersion": GROUP_VERSION,
@@ -78,21 +73,18 @@ pub fn condition<'a>(object: &'a Value, type_: &str) -> Result<&'a Value> {
 }
 
 /// The same without the cost of an error.
-#[must_use]
 pub fn find_condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     let mut conditions = object.get("status")?.get("conditions")?.as_array()?.iter();
     conditions.find(|condition| condition.get("type").is_some_and(|it| it == type_))
 }
 
 /// Whether a condition is True.
-#[must_use]
 pub fn is_true(object: &Value, type_: &str) -> bool {
     let status = find_condition(object, type_).and_then(|it| it.get("status"));
     status.is_some_and(|status| status == "True")
 }
 
 /// Text that compresses like prose with numbers, different for each object.
-#[must_use]
 pub fn filling(object: u64, bytes: usize) -> String {
     let words = (1..).flat_map(|word: u64| {
         let salt = (object + 1)
@@ -105,13 +97,11 @@ pub fn filling(object: u64, bytes: usize) -> String {
 }
 
 /// A UID from a number of the test file and one of the object.
-#[must_use]
 pub fn uid(file: u16, number: u64) -> String {
     format!("{file:08x}-0000-4000-8000-{number:012x}")
 }
 
 /// An object after a JSON merge patch (RFC 7386): `null` removes a member, and a list replaces a list.
-#[must_use]
 pub fn merged(object: Value, patch: Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch;

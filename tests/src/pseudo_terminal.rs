@@ -115,7 +115,6 @@ fn read_all(controller: OwnedFd, drawn: &Mutex<Vec<u8>>) -> Result<()> {
 }
 
 /// The frames of a screen that is redrawn in place: up some lines, clear, draw. Without colours and carriage returns.
-#[must_use]
 pub fn frames(drawn: &str) -> Vec<String> {
     let mut frames = vec![String::new()];
     let mut rest = drawn;

@@ -52,9 +52,6 @@ impl Standalone {
     }
 
     /// The same, with more flags on every start.
-    ///
-    /// # Errors
-    /// As for [`start`](Self::start).
     pub async fn start_with(flags: &[&str]) -> Result<Self> {
         let standalone = Self {
             processes: Processes::default(),
@@ -167,13 +164,11 @@ impl Standalone {
     }
 
     /// Where the server listens.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The ID of the server's process, if it was started.
-    #[must_use]
     pub fn process_id(&self) -> Option<u32> {
         self.processes.id(&Part::ApiServer)
     }
@@ -209,25 +204,21 @@ impl Standalone {
         self.processes.kill(&Part::ApiServer);
     }
 
-    /// Kills the controller.
     pub fn kill_controller(&self) {
         self.processes.kill(&Part::Controller);
     }
 
     /// The folder with its data and logs.
-    #[must_use]
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
 
     /// The folder of its store, unless a flag names another.
-    #[must_use]
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
     /// The admin's kubeconfig, which the server wrote.
-    #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.folder.path().join("kubeconfig")
     }

@@ -43,7 +43,6 @@ pub enum Frame {
 /// The response to a handshake that was refused.
 #[derive(Debug)]
 pub struct Refusal {
-    /// The status.
     pub status: u16,
     /// The head and what came of the body with it.
     pub text: String,

@@ -4,7 +4,6 @@ use drydock_client::evictionhook::JOB_RUNNING;
 use drydock_client::evictionrequest::EvictionRequestStatus;
 
 /// Why the eviction cannot be canceled, and what happens next, as a sentence. `None` if it can be canceled, or has finished.
-#[must_use]
 pub fn why_not_cancelable(status: &EvictionRequestStatus) -> Option<&'static str> {
     (status.is_cancellation_forbidden() && !status.is_finished()).then(|| {
         if status.is_condition_true(JOB_RUNNING) {

@@ -35,7 +35,6 @@ fn active_hook(status: &EvictionRequestStatus) -> Option<&InterceptorStatus> {
 
 /// When the pod began to wait for the cause that the condition `blocked` names. Usually that is the condition's last transition.
 /// If a hook fails or its Job is pending, it is the hook's activation, so that a retry does not restart the wait.
-#[must_use]
 pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Timestamp {
     let is_of_attempt = matches!(
         Reason::parse(&blocked.reason),
@@ -50,7 +49,6 @@ pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Tim
 impl HookFailure {
     /// The failure of the request's hook. `None` unless the request is blocked with `HookFailed`, or the hook is being retried
     /// under `onFailure: Block`.
-    #[must_use]
     pub fn of(request: &EvictionRequest, all: &[EvictionHook]) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
         let (namespace, pod) = (
@@ -89,7 +87,6 @@ impl HookFailure {
     /// the wait ends.
     ///
     /// Without `now`, they give the start time instead of a duration, so that the text does not change while the pod waits.
-    #[must_use]
     pub fn describe(&self, now: Option<Timestamp>) -> String {
         let Self {
             namespace,

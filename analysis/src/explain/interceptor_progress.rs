@@ -43,7 +43,6 @@ pub struct InterceptorProgress {
     /// Whether the interceptor is a hook. For a hook, `expected_finish` is usually the time of its timeout or next attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
-    /// The interceptor's state.
     pub state: InterceptorPhase,
     /// When the interceptor was activated.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,7 +141,6 @@ pub(super) fn interceptor_progress(
 
 /// Whether the status shows that the pod's deletion has begun. The controller keeps its last rejection as the interceptor's
 /// message, but then ends the condition `Blocked`.
-#[must_use]
 pub fn is_accepted(status: &EvictionRequestStatus) -> bool {
     let mut attempts = status.pod_eviction_status.iter();
     let has_no_retry = attempts.any(|one| one.last_attempt_time.is_some() && one.next_attempt_time.is_none());

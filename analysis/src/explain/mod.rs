@@ -101,13 +101,11 @@ impl Facts<'_> {
     }
 
     /// Whether only the pod's hooks and interceptors can tell if a drain protects it, since no status says so.
-    #[must_use]
     pub fn may_be_protected(&self) -> bool {
         self.request.is_none() && blocker(self).is_none() && order::unreported_protection(self).is_some()
     }
 
     /// Whether a drain of the pod's node would wait for the pod, or lists it in `status.blockers`.
-    #[must_use]
     pub fn concerns_drain(&self) -> bool {
         order::stays(self).is_none()
             || blocker(self).is_some_and(|(_, one)| self.pod.map(pod_fields::name) == Some(&one.pod))
@@ -296,7 +294,6 @@ impl Explanation {
 }
 
 /// Explains a pod.
-#[must_use]
 pub fn explain(facts: &Facts<'_>) -> Explanation {
     let facts = &facts.without_outdated_request();
     let reference = facts.request.and_then(|request| request.spec.target.pod.as_ref());
@@ -402,7 +399,6 @@ fn harmless_first(facts: &Facts<'_>, mut explanation: Explanation) -> Explanatio
 }
 
 /// Explains a maintenance's blocker that concerns a node or the maintenance itself, not a pod.
-#[must_use]
 pub fn explain_blocker(
     maintenance: &NodeMaintenance,
     node: &str,

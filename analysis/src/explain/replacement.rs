@@ -18,7 +18,6 @@ const MAX_QUOTE_BYTES: usize = 1024;
 
 /// The unready pod that `pod` waits for, if `pod` is blocked by its replacement or by a hook's slot. That is the pod that the
 /// blocker's message names, or else a replacement of `pod`.
-#[must_use]
 pub fn awaited_pod<'a>(pod: &Pod, blocked: &Blocked, neighbours: &'a [Pod]) -> Option<&'a Pod> {
     if !matches!(
         Reason::parse(&blocked.reason)?,

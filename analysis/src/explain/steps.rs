@@ -69,7 +69,6 @@ pub(super) fn with_undo(text: impl Into<String>, command: String, undo: String) 
 ///
 /// If a tool such as Helm manages the object, the advice names that tool and has no command. `object` holds the kubectl arguments
 /// that name the object, such as `pdb web -n shop`.
-#[must_use]
 pub fn patch(
     text: &str,
     object: &str,

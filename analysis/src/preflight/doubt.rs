@@ -2,7 +2,6 @@
 
 /// Why it is unknown whether a replacement can start. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe them")]
 pub enum Doubt {
     #[error("it is unknown whether another node has room")]
     Room,
@@ -50,7 +49,6 @@ pub enum Doubt {
 
 impl Doubt {
     /// What was not checked. `None` if that is a kind that could not be read, which its reader reports.
-    #[must_use]
     pub const fn subject(self) -> Option<&'static str> {
         Some(match self {
             Self::Room | Self::Quotas | Self::Namespace | Self::Volume => return None,

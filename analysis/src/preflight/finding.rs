@@ -92,7 +92,6 @@ impl Severity {
 
 impl Finding {
     /// The text by which similar findings are grouped: the cause, or else the message.
-    #[must_use]
     pub fn summary(&self) -> &str {
         if self.cause.is_empty() {
             self.message.trim_end_matches('.')

@@ -74,7 +74,6 @@ pub fn advise_surges(facts: &mut ClusterFacts, now: Timestamp, present: &mut Pre
 }
 
 /// Predicts the drain.
-#[must_use]
 pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
     let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
     let unpacked: Vec<_> = facts.pods.iter().map(PackedPod::unpack).collect();

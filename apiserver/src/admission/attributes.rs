@@ -31,7 +31,6 @@ pub enum Phase {
     Validating,
 }
 
-/// The labels of a namespace.
 type NamespaceLabels = Arc<BTreeMap<String, String>>;
 
 /// A write, and its objects in the versions that were asked for.
@@ -51,7 +50,6 @@ pub struct AdmissionAttributes<'a> {
 
 impl<'a> AdmissionAttributes<'a> {
     /// Wraps a write for one phase of admission. `now` is used when a mutated object is converted back to the stored version.
-    #[must_use]
     pub fn new(write: WriteAttributes<'a>, phase: Phase, host: &'a Arc<dyn Host>, now: Timestamp) -> Self {
         let endpoints: Vec<Endpoint> = Endpoint::all(write.endpoint.resource()).collect();
         let empty = || endpoints.iter().map(|_| OnceLock::new()).collect();
@@ -69,19 +67,16 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// The original write. Its object lacks the changes of the mutating phase: for those, see [`Self::hub`].
-    #[must_use]
     pub const fn write(&self) -> &WriteAttributes<'a> {
         &self.write
     }
 
     /// The kind of write.
-    #[must_use]
     pub const fn operation(&self) -> Operation {
         self.write.operation
     }
 
     /// The subresource of the request, or empty.
-    #[must_use]
     pub const fn subresource(&self) -> &'static str {
         match self.write.part {
             ObjectPart::Main => "",
@@ -91,7 +86,6 @@ impl<'a> AdmissionAttributes<'a> {
 
     /// The object's name, as it appears in the version of `endpoint`. Empty for a create before its name is generated, and for
     /// the delete of a collection.
-    #[must_use]
     pub fn name(&self, endpoint: &Endpoint) -> Cow<'_, str> {
         if self.write.of_collection || self.write.name.is_empty() {
             return Cow::Borrowed("");
@@ -107,13 +101,11 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// The new object in the stored version, with the mutations so far; `None` for a delete.
-    #[must_use]
     pub fn hub(&self) -> Option<&Value> {
         self.changed.as_ref().or(self.write.object)
     }
 
     /// The existing object in the stored version; `None` for a create.
-    #[must_use]
     pub const fn old_hub(&self) -> Option<&Value> {
         self.write.old
     }
@@ -203,13 +195,11 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// The mutated object in the stored version; `None` if nothing changed it.
-    #[must_use]
     pub fn into_changed(self) -> Option<Value> {
         self.changed
     }
 
     /// The request's options as the `CreateOptions`, `UpdateOptions` or `DeleteOptions` that webhooks and policies see.
-    #[must_use]
     pub fn options(&self) -> Value {
         match self.write.options {
             Options::Write(options) => write_options(self.write.operation, options),
@@ -235,7 +225,6 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// A 403 that rejects this write, with `why` as the explanation.
-    #[must_use]
     pub fn forbidden(&self, why: impl std::fmt::Display) -> ApiError {
         forbidden(&self.write, why)
     }
@@ -246,14 +235,12 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// The audit record of the request, for annotations.
-    #[must_use]
     pub const fn audit(&self) -> &AuditRecord {
         self.write.caller.audit
     }
 }
 
 /// A 403 that rejects `write`, with `why` as the explanation. An object without a name is named by its `generateName`.
-#[must_use]
 pub fn forbidden(write: &WriteAttributes<'_>, why: impl std::fmt::Display) -> ApiError {
     let shown = write.served_name();
     let generated = || write.object.map(|object| metadata_text(object, "generateName"));

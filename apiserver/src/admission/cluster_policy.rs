@@ -43,7 +43,6 @@ pub struct ClusterPolicy {
 
 impl ClusterPolicy {
     /// Combines these plugins. Each list must be in the order in which its plugins run.
-    #[must_use]
     pub fn new(
         host: Arc<dyn Host>,
         clock: Arc<dyn Clock>,
@@ -61,7 +60,6 @@ impl ClusterPolicy {
     }
 
     /// Builds the enabled plugins, which watch their configuration objects through the host cluster's kube-apiserver.
-    #[must_use]
     pub fn of_host(
         host: &Arc<dyn Host>,
         clock: Arc<dyn Clock>,
@@ -111,7 +109,6 @@ impl ClusterPolicy {
     }
 
     /// The kinds of configuration objects that are not loaded yet, each with the reason if known. Used by the readiness check.
-    #[must_use]
     pub fn not_loaded(&self) -> Vec<String> {
         let sources = self.plugins().flat_map(Plugin::sources);
         sources
@@ -121,7 +118,6 @@ impl ClusterPolicy {
     }
 
     /// Whether a mutating plugin may match this write, or has yet to load its configuration.
-    #[must_use]
     pub fn mutates(&self, write: &WriteAttributes<'_>) -> bool {
         self.mutating
             .iter()

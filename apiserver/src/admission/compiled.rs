@@ -25,7 +25,6 @@ pub struct CompiledSnapshot<T> {
 
 impl<T> CompiledSnapshot<T> {
     /// The snapshot's sequence number, which grows with every change of the objects.
-    #[must_use]
     pub const fn sequence(&self) -> u64 {
         self.sequence
     }
@@ -45,7 +44,6 @@ pub struct CompiledCache<T> {
 impl<T> CompiledCache<T> {
     /// Creates a cache that compiles objects on first use. `compile` runs again for an object only after the watch cache has
     /// replaced that object.
-    #[must_use]
     pub fn new(
         source_cache: Arc<KindCache>,
         compile: impl Fn(&Arc<Value>) -> T + Send + Sync + 'static,
@@ -62,13 +60,11 @@ impl<T> CompiledCache<T> {
     }
 
     /// The watch cache that holds the source objects.
-    #[must_use]
     pub const fn source_cache(&self) -> &Arc<KindCache> {
         &self.source_cache
     }
 
     /// The current snapshot. First compiles the objects that have changed since the last call.
-    #[must_use]
     pub fn items(&self) -> Arc<CompiledSnapshot<T>> {
         let current = self.current.load();
         if current.sequence == self.source_cache.objects().sequence {

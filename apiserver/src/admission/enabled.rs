@@ -27,7 +27,6 @@ pub enum PluginName {
 
 impl PluginName {
     /// The name in flags and metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NamespaceLifecycle => "NamespaceLifecycle",
@@ -67,7 +66,6 @@ impl EnabledPlugins {
     }
 
     /// Whether a plugin runs.
-    #[must_use]
     pub fn is_enabled(&self, name: PluginName) -> bool {
         let by_default = name != PluginName::OwnerReferencesPermissionEnforcement;
         (by_default || self.enabled.contains(&name)) && !self.disabled.contains(&name)

@@ -99,7 +99,6 @@ impl<'a> MatchAttributes<'a> {
 }
 
 /// The operation as it is spelled in webhook rules and in an `AdmissionReview`.
-#[must_use]
 pub const fn operation(operation: Operation) -> &'static str {
     match operation {
         Operation::Create => "CREATE",
@@ -169,7 +168,6 @@ fn selector(selector: Option<&LabelSelector>) -> Result<Selector, String> {
 
 impl Matcher {
     /// The matcher for a webhook.
-    #[must_use]
     pub fn of_webhook(
         rules: Option<&Vec<RuleWithOperations>>,
         namespace_selector: Option<&LabelSelector>,
@@ -187,7 +185,6 @@ impl Matcher {
     }
 
     /// The matcher for a policy or a binding. A binding without `matchResources` matches whatever its policy does.
-    #[must_use]
     pub fn of_policy(resources: Option<&MatchResources>) -> Self {
         let rules = |rules: Option<&Vec<NamedRuleWithOperations>>| -> Vec<MatchRule> {
             rules.into_iter().flatten().map(MatchRule::of_policy).collect()
@@ -207,7 +204,6 @@ impl Matcher {
 
     /// A cheap pre-check: false if the write's operation and resource cannot match. Ignores selectors, `resourceNames` and
     /// `excludeResourceRules`, and copies no object.
-    #[must_use]
     pub fn may_match(&self, write: &WriteAttributes<'_>) -> bool {
         if self.any_resource {
             return true;

@@ -96,7 +96,6 @@ pub struct AdmissionChain {
 impl AdmissionChain {
     /// A chain with the built-in rules. `own_node` is the node that this server runs on, if any: a NodeMaintenance that selects
     /// that node gets a warning.
-    #[must_use]
     pub fn new(host: Arc<dyn Host>, authorizer: Arc<Authorizer>, own_node: Option<String>) -> Self {
         let access = PermissionChecker::new(Arc::clone(&authorizer));
         let nodes = node_access::NodeAccess {
@@ -178,7 +177,6 @@ impl AdmissionChain {
     }
 
     /// The kinds of webhook configurations and policies that are not yet loaded from kube-apiserver.
-    #[must_use]
     pub fn not_loaded(&self) -> Vec<String> {
         self.policy.as_ref().map_or_default(ClusterPolicy::not_loaded)
     }

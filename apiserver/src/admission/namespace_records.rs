@@ -64,7 +64,6 @@ impl NamespaceRecord {
 ///
 /// The record then counts as being from another cluster. So the restored objects are kept, even if their namespace was recreated
 /// after the backup.
-#[must_use]
 pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
     if (key.group(), key.resource()) != (GROUP, RECORDS_RESOURCE) {
         return None;
@@ -104,7 +103,6 @@ type ReconciledNamespaces = HashMap<(String, String), Arc<OnceCell<()>>>;
 impl<S: Store> NamespaceRecords<S> {
     /// Tracks the objects of those `resources` that are namespaced. Removes nothing unless `host` implements
     /// [`Host::namespace_uid`].
-    #[must_use]
     pub fn new(store: S, host: Arc<dyn Host>, resources: &[Arc<Resource>]) -> Self {
         Self {
             store,

@@ -71,7 +71,6 @@ pub struct MutatingPass<'a> {
 
 impl<'a> MutatingPass<'a> {
     /// A pass at the start of its first round.
-    #[must_use]
     pub fn new(attributes: AdmissionAttributes<'a>) -> Self {
         Self {
             attributes,
@@ -82,13 +81,11 @@ impl<'a> MutatingPass<'a> {
     }
 
     /// The round: 0, or 1 for reinvocations.
-    #[must_use]
     pub const fn round(&self) -> u8 {
         self.round
     }
 
     /// Whether a webhook or a policy runs in this round. `id` must be unique across all plugins.
-    #[must_use]
     pub fn should_run(&self, id: &str, reinvocation: Reinvocation) -> bool {
         if self.round == 0 {
             return true;

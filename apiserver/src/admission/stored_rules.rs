@@ -24,7 +24,6 @@ pub struct StoredInterceptorRules<S: Store> {
 
 impl<S: Store> StoredInterceptorRules<S> {
     /// Picks the two stores out of `stores`; `None` if either is missing.
-    #[must_use]
     pub fn of(stores: &[Arc<ResourceStore<S>>], names: AllowedNames) -> Option<Self> {
         let of = |kind: &Kind| {
             stores

@@ -103,7 +103,6 @@ pub struct WebhookContext {
 
 impl MutatingWebhooks {
     /// Creates the plugin. `source_cache` is the watch cache of the cluster's mutating webhook configurations.
-    #[must_use]
     pub fn new(source_cache: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::MutatingAdmissionWebhook;
         Self(Webhooks::new(name, "admit", source_cache, context))
@@ -112,7 +111,6 @@ impl MutatingWebhooks {
 
 impl ValidatingWebhooks {
     /// Creates the plugin. `source_cache` is the watch cache of the cluster's validating webhook configurations.
-    #[must_use]
     pub fn new(source_cache: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::ValidatingAdmissionWebhook;
         Self(Webhooks::new(name, "validating", source_cache, context))

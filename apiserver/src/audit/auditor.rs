@@ -50,9 +50,6 @@ impl std::fmt::Debug for Auditor {
 
 impl Auditor {
     /// Reads the policy and opens the destinations.
-    ///
-    /// # Errors
-    /// [`AuditError`].
     pub async fn start(
         settings: &AuditSettings,
         clock: Arc<dyn Clock>,
@@ -76,7 +73,6 @@ impl Auditor {
     }
 
     /// Warnings about the entries of the audit policy that have no effect on a server with these routes.
-    #[must_use]
     pub fn warnings(&self, routes: &[Route]) -> Vec<String> {
         self.policy.warnings(routes)
     }

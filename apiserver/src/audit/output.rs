@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use super::settings::LogFormat;
 use crate::metrics::AuditMetrics;
 
-/// An encoded event.
 #[derive(Debug)]
 pub(super) struct EncodedEvent {
     /// A JSON object without `kind` and `apiVersion`.

@@ -44,7 +44,6 @@ impl AuditStage {
     ];
 
     /// The spelling in policies and events.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::RequestReceived => "RequestReceived",
@@ -133,9 +132,6 @@ struct GroupResources {
 
 impl AuditPolicy {
     /// Reads a policy file.
-    ///
-    /// # Errors
-    /// [`AuditError::ReadPolicy`] and [`AuditError::Policy`].
     pub(super) fn read(path: &Path) -> Result<Self, AuditError> {
         let text = drydock_connect::file::read_text(path).map_err(|source| AuditError::ReadPolicy {
             path: path.to_owned(),

@@ -100,7 +100,6 @@ impl Sink {
         }
     }
 
-    /// Stores an event without waiting for it.
     pub(super) fn store_without_waiting(&self, event: Arc<EncodedEvent>) {
         match &self.delivery_mode {
             DeliveryMode::Queue(batches) => batches.enqueue_or_drop(event),

@@ -128,13 +128,11 @@ impl AuditTrail {
     }
 
     /// The record to which handlers add annotations and the request body.
-    #[must_use]
     pub fn record(&self) -> &AuditRecord {
         &self.record
     }
 
     /// Whether the user was authenticated.
-    #[must_use]
     pub fn is_authenticated(&self) -> bool {
         self.user.is_some()
     }
@@ -358,7 +356,6 @@ pub struct StoreFailed;
 
 impl Auditor {
     /// Starts the audit trail of a request; `None` if the policy does not record the request.
-    #[must_use]
     pub fn begin(self: &Arc<Self>, arrival: &AuditedRequest<'_>) -> Option<Arc<AuditTrail>> {
         let decision = self.policy.decide(arrival.user.map(|user| &**user), arrival.info);
         self.metrics.count_level(decision.level);

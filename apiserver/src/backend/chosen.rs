@@ -15,12 +15,10 @@ use tokio::sync::broadcast;
 
 use super::{Backend, BackupError, BackupReport};
 
-/// The store of a server.
 #[derive(Clone)]
 pub enum ServerStore {
     /// Embedded RocksDB, in the data directory.
     Rocks(RocksStore),
-    /// In etcd.
     Etcd(EtcdStore),
     /// In memory, without files or threads. No flag selects it: it is for tests and simulations.
     Memory(MemoryStore),

@@ -72,7 +72,6 @@ struct TokenWire {
 
 impl ContinueToken {
     /// The text for `metadata.continue`.
-    #[must_use]
     pub fn encode(&self) -> String {
         let revision = match self.revision {
             PageRevision::Revision(revision) => i64::try_from(revision.0).unwrap_or(i64::MAX),
@@ -89,9 +88,6 @@ impl ContinueToken {
     }
 
     /// Reads the `continue` parameter.
-    ///
-    /// # Errors
-    /// See [`TokenError`].
     pub fn decode(text: &str) -> Result<Self, TokenError> {
         let malformed = |error: &dyn std::fmt::Display| TokenError::Malformed(error.to_string());
         let json = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|error| {

@@ -26,7 +26,6 @@ pub enum ReadError {
     /// The requested revision was not reached in time: 504 with cause `ResourceVersionTooLarge`, retry after 1 s.
     #[error("Too large resource version: {requested}, current: {current}")]
     TooLargeResourceVersion {
-        /// The requested revision.
         requested: Revision,
         /// The cache's revision, or the store's while the cache has not been filled.
         current: Revision,
@@ -34,7 +33,6 @@ pub enum ReadError {
     /// The requested revision has been compacted: 410.
     #[error("revision {requested} has expired, the oldest is {oldest}")]
     Expired {
-        /// The requested revision.
         requested: Revision,
         /// The oldest revision that can be listed.
         oldest: Revision,
@@ -63,7 +61,6 @@ pub enum WatchEnd {
     /// The watch's resourceVersion is higher than the store's current revision: 410, so that the client lists again.
     #[error("the resource version {requested} is not of this storage, which is at {current}: list again")]
     NeverReached {
-        /// The requested revision.
         requested: Revision,
         /// The store's revision.
         current: Revision,
@@ -71,7 +68,6 @@ pub enum WatchEnd {
     /// The cache did not reach the resourceVersion requested for the initial events within 3 s: 504.
     #[error("Too large resource version: {requested}, current: {current}")]
     TooLargeResourceVersion {
-        /// The requested revision.
         requested: Revision,
         /// The cache's revision.
         current: Revision,

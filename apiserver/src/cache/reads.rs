@@ -66,9 +66,6 @@ impl<S: Store> CacheReader<S> {
     }
 
     /// The newest state.
-    ///
-    /// # Errors
-    /// [`ReadError::NotReady`].
     pub(super) fn newest(&self) -> Result<Snapshot, ReadError> {
         match self.parts.published.newest() {
             Some(root) => Ok(self.parts.published.snapshot(root)),
@@ -151,9 +148,6 @@ impl<S: Store> CacheReader<S> {
 
     /// The state for a later page of a list whose first page was read at `revision`. The cache keeps that state for a while, so
     /// this can succeed even after the store has compacted `revision`.
-    ///
-    /// # Errors
-    /// As [`CacheReader::exactly`].
     pub(super) async fn continued(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         match self.parts.published.pinned(revision) {
             Some(snapshot) => Ok(snapshot),

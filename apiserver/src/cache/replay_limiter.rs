@@ -47,9 +47,6 @@ impl<E> ReplayLimiter<E> {
     }
 
     /// Checks, for a new watch, that a permit becomes available within `wait`.
-    ///
-    /// # Errors
-    /// [`ReadError::Busy`].
     pub(super) async fn check_admission(&self) -> Result<(), ReadError> {
         let permit = tokio::time::timeout(self.wait, self.permit()).await;
         match permit {

@@ -74,7 +74,6 @@ impl Snapshot {
     }
 
     /// The snapshot's revision.
-    #[must_use]
     pub(super) fn revision(&self) -> Revision {
         self.root.revision
     }
@@ -104,14 +103,12 @@ impl Snapshot {
     }
 
     /// All matches in key order, read lazily.
-    #[must_use]
     pub(super) fn matches(&self, selection: &Selection) -> SnapshotObjects {
         self.matches_from(selection, selection.range().start.as_str())
     }
 
     /// A page of a list. When another page follows, this snapshot is kept for a while, so that the next page has the same
     /// revision.
-    #[must_use]
     pub(super) fn select(&self, query: &ListQuery) -> Page {
         let selection = &query.selection;
         let start = &*query.first_key();

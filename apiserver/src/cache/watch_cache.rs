@@ -42,7 +42,6 @@ impl<S: Store> Clone for WatchCache<S> {
 
 impl<S: Store> WatchCache<S> {
     /// Creates a cache over `store`, and its feeder. The cache stays empty until the caller runs the feeder.
-    #[must_use]
     pub fn new(store: S, config: CacheConfig) -> (Self, Feeder<S>) {
         let mut random = fastrand::Rng::with_seed(config.seed);
         let parts = Arc::new(CacheParts::new(store, config, random.fork()));
@@ -55,7 +54,6 @@ impl<S: Store> WatchCache<S> {
     }
 
     /// Whether the cache has been filled.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.parts().published.head().is_some()
     }
@@ -118,7 +116,6 @@ impl<S: Store> WatchCache<S> {
     }
 
     /// What a namespace holds, or with `None` all objects, without waiting for the newest writes. Zero until the cache is filled.
-    #[must_use]
     pub fn usage(&self, namespace: Option<&str>) -> Usage {
         let Some(root) = self.parts().published.newest() else {
             return Usage::default();

@@ -37,7 +37,6 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// Creates a [`ConfigError::Value`] for the flag `setting`.
-    #[must_use]
     pub fn value(setting: &'static str, text: impl Into<String>) -> Self {
         Self::Value {
             setting,

@@ -62,9 +62,6 @@ pub(super) struct EtcdFlags {
 
 impl EtcdFlags {
     /// The settings of etcd; none for RocksDB.
-    ///
-    /// # Errors
-    /// [`ConfigError::Value`].
     pub(super) fn validated(&self) -> Result<Option<EtcdConfig>, ConfigError> {
         if self.storage_backend == StorageBackend::Rocksdb {
             if !items(&self.etcd_servers).is_empty() {

@@ -255,15 +255,11 @@ pub struct ServerFlags {
 
 impl ServeFlags {
     /// The path of the configuration file, if any.
-    #[must_use]
     pub fn config_file(&self) -> Option<&Path> {
         self.server.config_file()
     }
 
     /// The validated settings.
-    ///
-    /// # Errors
-    /// [`ConfigError::Value`].
     pub fn validated(self) -> Result<ServeConfig, ConfigError> {
         let server = self.server.validated()?;
         if server.certificate.is_none() {
@@ -347,15 +343,11 @@ impl HostFlags {
 
 impl ServerFlags {
     /// The path of the configuration file, if any.
-    #[must_use]
     pub fn config_file(&self) -> Option<&Path> {
         self.config.as_deref()
     }
 
     /// The validated settings.
-    ///
-    /// # Errors
-    /// [`ConfigError::Value`].
     pub fn validated(self) -> Result<ServerConfig, ConfigError> {
         let certificate = certificate_files(self.tls_cert_file, self.tls_private_key_file)?;
         if self.request_timeout.0 < Duration::from_secs(1) {

@@ -67,9 +67,6 @@ pub struct StorageFlags {
 
 impl StorageFlags {
     /// The settings of the store.
-    ///
-    /// # Errors
-    /// [`ConfigError::Value`].
     pub fn validated(&self) -> Result<StorageConfig, ConfigError> {
         if self.history_window.0 < Duration::from_secs(1) {
             return Err(ConfigError::value("--history-window", "must be at least 1s"));
@@ -189,7 +186,6 @@ fn restore_id(text: &str) -> Result<String, &'static str> {
 
 impl StorageCommand {
     /// The flags of the store, if the command uses one.
-    #[must_use]
     pub fn store(&self) -> Option<&StorageFlags> {
         match self {
             Self::ListBackups { .. } => None,

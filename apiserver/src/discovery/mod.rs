@@ -49,7 +49,6 @@ pub struct Discovery {
 
 impl Discovery {
     /// Builds the documents for the resources in `catalog`.
-    #[must_use]
     pub fn new(catalog: &Catalog) -> Self {
         let mut documents = HashMap::new();
         let mut groups: Vec<&'static str> = Vec::new();
@@ -91,7 +90,6 @@ impl Discovery {
     }
 
     /// The paths of the documents, sorted, for the list of paths served at `/`.
-    #[must_use]
     pub fn paths(&self) -> Vec<&str> {
         let mut paths: Vec<&str> = self.documents.keys().map(String::as_str).collect();
         paths.sort_unstable();
@@ -99,7 +97,6 @@ impl Discovery {
     }
 
     /// The response to a discovery path, or `None` for other paths.
-    #[must_use]
     pub fn respond(&self, path: &str, headers: &HeaderMap) -> Option<Response<ResponseBody>> {
         let path = path.trim_end_matches('/');
         let wanted = matches!(path, "/apis" | "/api").then(|| requested_format(headers));

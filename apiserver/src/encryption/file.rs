@@ -233,9 +233,6 @@ pub(super) enum ParsedProvider {
 }
 
 /// Checks that `content` is a valid encryption configuration. Contacts no KMS plugin.
-///
-/// # Errors
-/// [`ConfigurationError`].
 pub fn check(content: &[u8]) -> Result<(), ConfigurationError> {
     parse(content).map(drop)
 }

@@ -47,7 +47,6 @@ pub enum EncryptionError {
     WorldWritable {
         /// The file.
         path: PathBuf,
-        /// Its mode.
         mode: u32,
     },
     /// The file exceeds `MAX_FILE_BYTES`.
@@ -113,9 +112,6 @@ struct KmsClientContext {
 impl Encryption {
     /// Reads the configuration, if there is one, and asks each KMS plugin for its status once. A plugin that does not respond
     /// does not prevent startup, but the values that it encrypted cannot be decrypted until it responds.
-    ///
-    /// # Errors
-    /// [`EncryptionError`].
     pub async fn load(path: Option<PathBuf>) -> Result<Self, EncryptionError> {
         let Some(path) = path else {
             return Ok(Self { configured: None });
@@ -144,7 +140,6 @@ impl Encryption {
     }
 
     /// The transformer that encrypts and decrypts stored values. Without a configuration, it encrypts nothing.
-    #[must_use]
     pub fn transformer(&self) -> Arc<dyn Seal> {
         match &self.configured {
             Some(configured) => Arc::<Sealer>::clone(&configured.transformer),

@@ -146,51 +146,42 @@ impl ApiError {
     }
 
     /// The HTTP code of the response.
-    #[must_use]
     pub fn code(&self) -> StatusCode {
         StatusCode::from_u16(self.0.status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
     /// Whether the server itself failed for this reason. False for an admission webhook's rejection, which may carry any reason:
     /// its `NotFound` does not show that the object is missing.
-    #[must_use]
     pub fn is(&self, reason: Reason) -> bool {
         !self.0.is_from_webhook && self.0.status.reason == reason.as_str()
     }
 
-    /// The Status.
-    #[must_use]
     pub fn status(&self) -> &Status {
         &self.0.status
     }
 
     /// Whether the response is plain text, regardless of what the client accepts.
-    #[must_use]
     pub fn is_text(&self) -> bool {
         self.0.encoding == Encoding::Text
     }
 
     /// Whether the response has `X-Content-Type-Options: nosniff`.
-    #[must_use]
     pub fn is_nosniff(&self) -> bool {
         self.0.nosniff
     }
 
     /// Seconds after which the client should retry; `None` if the error names no delay.
-    #[must_use]
     pub fn retry_after_seconds(&self) -> Option<u32> {
         let details = self.0.status.details.as_ref()?;
         (details.retry_after_seconds > 0).then_some(details.retry_after_seconds)
     }
 
     /// The underlying error that [`Self::because`] attached, for the log.
-    #[must_use]
     pub fn cause(&self) -> Option<&(dyn std::error::Error + Send + Sync + 'static)> {
         self.0.cause.as_deref()
     }
 
     /// The Status as JSON with a final newline; `pretty` indents by two spaces.
-    #[must_use]
     pub fn json(&self, pretty: bool) -> Bytes {
         let encoded = if pretty {
             serde_json::to_vec_pretty(self.status())

@@ -30,7 +30,6 @@ pub struct DeniedResource<'a> {
 
 impl ApiError {
     /// 404: no such object.
-    #[must_use]
     pub fn not_found(resource: GroupResource<'_>, name: &str) -> Self {
         Self::new(
             Reason::NotFound,
@@ -40,7 +39,6 @@ impl ApiError {
     }
 
     /// 409: an object with this name exists.
-    #[must_use]
     pub fn already_exists(resource: GroupResource<'_>, name: &str) -> Self {
         Self::new(
             Reason::AlreadyExists,
@@ -50,7 +48,6 @@ impl ApiError {
     }
 
     /// 409: an object with this name exists and is being deleted.
-    #[must_use]
     pub fn already_exists_deleting(resource: GroupResource<'_>, name: &str) -> Self {
         Self::new(
             Reason::AlreadyExists,
@@ -64,7 +61,6 @@ impl ApiError {
 
     /// 409, retry after 1 s: a new object has a `generateName`, and its name is in use. When the server generates the name, it
     /// tries several names before it returns this error.
-    #[must_use]
     pub fn generated_name_taken(resource: GroupResource<'_>, name: &str) -> Self {
         Self::new(
             Reason::AlreadyExists,
@@ -78,7 +74,6 @@ impl ApiError {
     }
 
     /// 409: a concurrent write changed the object, or a precondition failed; `why` is appended to the message.
-    #[must_use]
     pub fn conflict(resource: GroupResource<'_>, name: &str, why: impl fmt::Display) -> Self {
         Self::new(
             Reason::Conflict,
@@ -91,7 +86,6 @@ impl ApiError {
     }
 
     /// 422: a patch changes `metadata.uid`.
-    #[must_use]
     pub fn immutable_uid(kind: GroupResource<'_>, name: &str, sent: &str) -> Self {
         let cause = StatusCause {
             reason: "FieldValueInvalid".into(),
@@ -105,7 +99,6 @@ impl ApiError {
     ///
     /// As in kube-apiserver, the message names the resource, whereas most 422s name the kind:
     /// <https://github.com/kubernetes/apiserver/blob/v0.37.2/pkg/registry/generic/registry/store.go>
-    #[must_use]
     pub fn revision_required(resource: GroupResource<'_>, name: &str) -> Self {
         let cause = StatusCause {
             reason: "FieldValueInvalid".into(),
@@ -116,7 +109,6 @@ impl ApiError {
     }
 
     /// 409: a server-side apply would change fields of other field managers. Each cause is a message and a field path.
-    #[must_use]
     pub fn apply_conflict(
         message: impl fmt::Display,
         causes: impl IntoIterator<Item = (String, String)>,
@@ -134,7 +126,6 @@ impl ApiError {
     ///
     /// `continue_token` may be empty. Otherwise the client can use it to read the rest of the list from the current state, which
     /// may be inconsistent with the earlier pages.
-    #[must_use]
     pub fn expired(message: impl Into<Cow<'static, str>>, continue_token: String) -> Self {
         let mut error = Self::new(Reason::Expired, message);
         error.0.status.metadata.continue_token = continue_token;
@@ -142,7 +133,6 @@ impl ApiError {
     }
 
     /// 422 with these causes. The message lists `field: message` for each cause, without duplicates.
-    #[must_use]
     pub fn invalid(
         kind: GroupResource<'_>,
         name: &str,
@@ -171,7 +161,6 @@ impl ApiError {
     }
 
     /// 422 for validation errors. `kind.resource` must be the Kind, not the plural resource name.
-    #[must_use]
     pub fn invalid_fields(kind: GroupResource<'_>, name: &str, errors: &ErrorList) -> Self {
         let causes = errors.iter().map(|error| StatusCause {
             reason: Cow::Borrowed(error.reason()),
@@ -184,7 +173,6 @@ impl ApiError {
     }
 
     /// 403, such as a rejection by admission; `why` explains the rejection. `name` may be empty.
-    #[must_use]
     pub fn forbidden(resource: GroupResource<'_>, name: &str, why: impl fmt::Display) -> Self {
         let message = if name.is_empty() {
             format!("{resource} is forbidden: {why}")
@@ -195,7 +183,6 @@ impl ApiError {
     }
 
     /// 403: no new objects in a namespace that is being deleted. Clients check for the cause `NamespaceTerminating`.
-    #[must_use]
     pub fn namespace_terminating(resource: GroupResource<'_>, name: &str, namespace: &str) -> Self {
         Self::forbidden(
             resource,
@@ -212,7 +199,6 @@ impl ApiError {
     }
 
     /// 404: the request's namespace does not exist.
-    #[must_use]
     pub fn namespace_not_found(namespace: &str) -> Self {
         Self::not_found(
             GroupResource {
@@ -224,7 +210,6 @@ impl ApiError {
     }
 
     /// 403 for a resource request that the authorizer did not allow; `reason` is the authorizer's reason, or empty.
-    #[must_use]
     pub fn denied(denied: DeniedResource<'_>, reason: &str) -> Self {
         let resource = GroupResource {
             group: denied.group,
@@ -236,7 +221,6 @@ impl ApiError {
     }
 
     /// 403 for a non-resource path that the authorizer did not allow; `verb` is the lower-case HTTP method.
-    #[must_use]
     pub fn denied_path(user: &str, verb: &str, path: &str, reason: &str) -> Self {
         let mut message = format!(
             "forbidden: User {} cannot {verb} path {}",
@@ -258,7 +242,6 @@ fn quoted_name(name: &str) -> String {
 
 /// The text of a denial, such as `User "u" cannot delete resource "pods" in API group "" in the namespace "ns"`. A `reason` that
 /// is not empty is appended.
-#[must_use]
 fn denial_text(denied: DeniedResource<'_>, reason: &str) -> String {
     let mut text = format!(
         "User {} cannot {} resource \"{}",

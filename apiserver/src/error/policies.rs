@@ -20,7 +20,6 @@ pub enum PolicyReason {
 
 impl PolicyReason {
     /// Parses the `reason` of a policy's validation; `Invalid` if it is missing or unknown.
-    #[must_use]
     pub fn of(name: Option<&str>) -> Self {
         match name {
             Some("Unauthorized") => Self::Unauthorized,

@@ -11,19 +11,16 @@ pub const BODY_LIMIT: usize = 3 * 1024 * 1024;
 
 impl ApiError {
     /// 401. Does not reveal why authentication failed.
-    #[must_use]
     pub fn unauthorized() -> Self {
         Self::new(Reason::Unauthorized, "Unauthorized")
     }
 
     /// 400 with the given message.
-    #[must_use]
     pub fn bad_request(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::BadRequest, message)
     }
 
     /// 422 for a patch whose operations cannot be applied to the object. The message does not name the operation.
-    #[must_use]
     pub fn unprocessable() -> Self {
         Self::new(
             Reason::Invalid,
@@ -33,13 +30,11 @@ impl ApiError {
     }
 
     /// 403: a WebSocket handshake without an `Origin` that is a URL.
-    #[must_use]
     pub fn forbidden_origin() -> Self {
         Self::new(Reason::Forbidden, "the Origin header is missing or not a URL")
     }
 
     /// 404 as text: a path outside all groups and versions that are served.
-    #[must_use]
     pub fn path_not_found() -> Self {
         Self::text(
             StatusCode::NOT_FOUND,
@@ -49,7 +44,6 @@ impl ApiError {
     }
 
     /// 404 as a Status: the path is not served, such as an unknown resource or subresource of a served version.
-    #[must_use]
     pub fn no_route() -> Self {
         Self::new(
             Reason::NotFound,
@@ -59,7 +53,6 @@ impl ApiError {
     }
 
     /// 405: the path does not support the HTTP method.
-    #[must_use]
     pub fn method_not_allowed() -> Self {
         Self::new(
             Reason::MethodNotAllowed,
@@ -69,7 +62,6 @@ impl ApiError {
     }
 
     /// 406: the client accepts no representation that can be served. The message lists the `available` media types.
-    #[must_use]
     pub fn not_acceptable(available: &[&str]) -> Self {
         Self::new(
             Reason::NotAcceptable,
@@ -81,13 +73,11 @@ impl ApiError {
     }
 
     /// 406 with the given message.
-    #[must_use]
     pub fn not_acceptable_because(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::NotAcceptable, message)
     }
 
     /// 406 with the text that kube-apiserver's router uses: the client accepts none of the `available` media types.
-    #[must_use]
     pub fn not_acceptable_route(available: &[&str]) -> Self {
         Self::new(
             Reason::NotAcceptable,
@@ -100,7 +90,6 @@ impl ApiError {
     }
 
     /// 415: the body has none of the `accepted` media types, which the message lists.
-    #[must_use]
     pub fn unsupported_media_type(accepted: &[&str]) -> Self {
         Self::new(
             Reason::UnsupportedMediaType,
@@ -112,26 +101,22 @@ impl ApiError {
     }
 
     /// 415 with the given message.
-    #[must_use]
     pub fn unsupported_body(message: String) -> Self {
         Self::new(Reason::UnsupportedMediaType, message)
     }
 
     /// 413: the body exceeds [`BODY_LIMIT`].
-    #[must_use]
     pub fn body_too_large() -> Self {
         Self::too_large(format!("Request entity too large: limit is {BODY_LIMIT}"))
     }
 
     /// 414: the path and query together exceed `most` bytes.
-    #[must_use]
     pub fn target_too_long(most: usize) -> Self {
         let message = format!("the request URI is too long: at most {most} bytes are allowed");
         Self::from_status(Status::failure(StatusCode::URI_TOO_LONG, None, message))
     }
 
     /// 413 with the given message, for example for too many patch operations or an object above the store's limit.
-    #[must_use]
     pub fn too_large(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::RequestEntityTooLarge, message)
     }

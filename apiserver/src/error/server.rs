@@ -10,13 +10,11 @@ use super::{ApiError, Reason, Status, StatusCause, StatusDetails, escape_html, l
 
 impl ApiError {
     /// 429 as a Status, for example `storage is (re)initializing`.
-    #[must_use]
     pub fn too_many_requests(message: impl Into<Cow<'static, str>>, retry_after_seconds: u32) -> Self {
         Self::new(Reason::TooManyRequests, message).retry_after(retry_after_seconds)
     }
 
     /// 429 as text: a concurrency limit is reached, such as the limit on requests, access reviews or WebSocket watches.
-    #[must_use]
     pub fn overloaded() -> Self {
         Self::text(
             StatusCode::TOO_MANY_REQUESTS,
@@ -27,7 +25,6 @@ impl ApiError {
     }
 
     /// 429 as text: the server is shutting down, and the client should retry on another replica.
-    #[must_use]
     pub fn shutting_down() -> Self {
         Self::text(
             StatusCode::TOO_MANY_REQUESTS,
@@ -38,7 +35,6 @@ impl ApiError {
     }
 
     /// 503 as text: the shutdown has stopped waiting for requests in flight, and the server accepts no new ones.
-    #[must_use]
     pub fn shut_down() -> Self {
         Self::text(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -49,20 +45,17 @@ impl ApiError {
     }
 
     /// 504 with the message `Timeout: <text>`.
-    #[must_use]
     pub fn timeout(text: impl fmt::Display) -> Self {
         Self::new(Reason::Timeout, format!("Timeout: {text}"))
     }
 
     /// 504: the 34 s timeout of a write has passed. The write may still commit.
-    #[must_use]
     pub fn deadline_exceeded() -> Self {
         Self::timeout("request did not complete within requested timeout - context deadline exceeded")
             .empty_details()
     }
 
     /// 504: the timeout of the whole request has passed.
-    #[must_use]
     pub fn request_timeout() -> Self {
         Self::timeout("request did not complete within the allotted timeout")
     }
@@ -71,7 +64,6 @@ impl ApiError {
     ///
     /// Retry after 1 s, as in kube-apiserver:
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apiserver/pkg/storage/cacher/watch_cache.go>
-    #[must_use]
     pub fn future_resource_version(requested: u64, current: u64) -> Self {
         Self::timeout(format_args!(
             "Too large resource version: {requested}, current: {current}"
@@ -85,13 +77,11 @@ impl ApiError {
     }
 
     /// 503 as a Status.
-    #[must_use]
     pub fn service_unavailable(message: impl Into<Cow<'static, str>>, retry_after_seconds: u32) -> Self {
         Self::new(Reason::ServiceUnavailable, message).retry_after(retry_after_seconds)
     }
 
     /// 503, sent instead of 404 until all routes are installed: a wrong 404 could make the garbage collector delete objects.
-    #[must_use]
     pub fn not_ready() -> Self {
         Self::service_unavailable(
             "the request has been made before all known HTTP paths have been installed, please try again",
@@ -101,7 +91,6 @@ impl ApiError {
 
     /// 500 `Internal error occurred: …`. The text is sent to the client; [`ApiError::because`] attaches an underlying error for
     /// the log.
-    #[must_use]
     pub fn internal(text: impl fmt::Display) -> Self {
         let text = text.to_string();
         Self::new(Reason::InternalError, format!("Internal error occurred: {text}")).causes(vec![
@@ -113,7 +102,6 @@ impl ApiError {
     }
 
     /// The rejection that an admission webhook chose, with any code, reason and details.
-    #[must_use]
     pub fn rejected(code: u16, reason: &str, message: String, details: Option<StatusDetails>) -> Self {
         let mut status = Status::failure(StatusCode::BAD_REQUEST, None, message);
         status.code = code;
@@ -132,19 +120,16 @@ impl ApiError {
     }
 
     /// 500 with an empty reason, as kube-apiserver sends for a plain Go error that carries no Status.
-    #[must_use]
     pub fn unclassified(message: impl Into<Cow<'static, str>>) -> Self {
         Self::from_status(Status::failure(StatusCode::INTERNAL_SERVER_ERROR, None, message))
     }
 
     /// 500: a stored object cannot be read, for example because it is corrupt or cannot be decrypted.
-    #[must_use]
     pub fn storage_read(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::StorageReadError, message)
     }
 
     /// 500 as text: an access review failed, or an audit event could not be stored. `uri` is the request's path and query.
-    #[must_use]
     pub fn dependency_failed(uri: &str, error: impl fmt::Display) -> Self {
         let message = format!("Internal Server Error: {}: {error}\n", quoted(uri));
         let message = escape_html(&message).into_owned();
@@ -156,7 +141,6 @@ impl ApiError {
     }
 
     /// 500 as text: a handler or filter panicked.
-    #[must_use]
     pub fn panicked() -> Self {
         Self::text(
             StatusCode::INTERNAL_SERVER_ERROR,

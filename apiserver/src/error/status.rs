@@ -48,7 +48,6 @@ pub enum Reason {
 
 impl Reason {
     /// The spelling on the wire.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotFound => "NotFound",
@@ -174,7 +173,6 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 
 impl Status {
     /// The Status of a successful request, such as a delete that has removed the object.
-    #[must_use]
     pub fn success(details: StatusDetails) -> Self {
         Self {
             kind: Cow::Borrowed("Status"),

@@ -75,7 +75,6 @@ type Cause = Box<dyn Error + Send + Sync>;
 
 impl Authenticator {
     /// An authenticator that follows the cluster's authentication settings (CAs and header names), read through `reviews`.
-    #[must_use]
     pub fn new(reviews: Arc<Reviews>, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         Self {
             config: reviews.host().authentication(),

@@ -115,7 +115,6 @@ pub struct FilterChain<H> {
 
 impl<H: Handler> FilterChain<H> {
     /// Puts the filters around `parts.handler`.
-    #[must_use]
     pub fn new(parts: FilterChainParts<H>) -> Self {
         Self {
             routes_installed: parts.routes_installed,

@@ -93,7 +93,6 @@ pub(super) fn decode_options(bytes: &[u8], media_type: MediaType) -> Result<Valu
 }
 
 /// Whether the `Content-Type` is protobuf.
-#[must_use]
 pub fn is_protobuf(headers: &HeaderMap) -> bool {
     media_type(headers) == protobuf::MEDIA_TYPE
 }

@@ -81,7 +81,6 @@ pub trait Extension: Send + Sync {
 impl<S: Store> Api<S> {
     /// Creates the handler for these resources. A request goes to the first of `extensions` that serves it, and otherwise to the
     /// standard handlers.
-    #[must_use]
     pub fn new(
         catalog: Catalog,
         stores: Vec<Arc<ResourceStore<S>>>,

@@ -12,7 +12,6 @@ use crate::error::ApiError;
 /// Objects in the order of their storage keys.
 pub(super) type Objects = Box<dyn Iterator<Item = Arc<CachedObject>> + Send>;
 
-/// The metadata of a list.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ListMetadata {
     pub(super) revision: Revision,
@@ -47,7 +46,6 @@ pub(super) trait PageEncoder: Send + 'static {
     /// Writes the document up to its first object.
     fn write_start(&self, out: &mut BytesMut, head: &ListMetadata) -> Result<(), ApiError>;
 
-    /// Writes an object.
     fn write(&self, out: &mut BytesMut, object: &CachedObject, first: bool) -> Result<(), ApiError>;
 
     /// Writes the rest of the document after its last object.

@@ -36,7 +36,6 @@ pub(super) struct ResponseFormat<'a> {
 }
 
 /// The object's metadata as `PartialObjectMetadata`.
-#[must_use]
 pub(super) fn partial(object: &Value, version: MetaVersion) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
@@ -46,7 +45,6 @@ pub(super) fn partial(object: &Value, version: MetaVersion) -> Value {
 }
 
 /// One row of a table.
-#[must_use]
 pub(super) fn row(object: &Value, cells: &[Cell], include: IncludeObject, version: MetaVersion) -> Value {
     let object = match include {
         IncludeObject::None => Value::Null,
@@ -57,7 +55,6 @@ pub(super) fn row(object: &Value, cells: &[Cell], include: IncludeObject, versio
 }
 
 /// A table of rows. `columns` is `None` for all events of a watch but the first.
-#[must_use]
 pub(super) fn table(
     version: MetaVersion,
     metadata: &Value,
@@ -118,7 +115,6 @@ impl BinaryFormat {
 
 impl ResponseFormat<'_> {
     /// Converts an object to a table or to its metadata, if the client asked for that.
-    #[must_use]
     fn transform(&self, object: Value) -> Value {
         match self.representation.transform {
             Transform::Table(version) => {
@@ -216,8 +212,6 @@ pub(super) fn not_protobuf(error: protobuf::EncodeError) -> ApiError {
     ApiError::internal("the response cannot be written as protobuf").because(error)
 }
 
-/// A response with a body.
-#[must_use]
 pub(super) fn with_body(code: StatusCode, media_type: MediaType, body: Bytes) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::full(body));
     *response.status_mut() = code;
@@ -247,7 +241,6 @@ pub(super) fn status(
 
 /// The response for an error, in the negotiated encoding. If negotiation failed (`representation` is `None`), it is indented
 /// JSON. Plain-text errors stay plain text.
-#[must_use]
 pub(super) fn error(error: ApiError, representation: Option<Representation>) -> Response<ResponseBody> {
     let encoded = match representation {
         Some(representation) if !error.is_text() && representation != Representation::JSON => {

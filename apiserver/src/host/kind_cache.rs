@@ -43,7 +43,6 @@ pub struct HostKind {
 
 impl HostKind {
     /// A kind of group `admissionregistration.k8s.io`.
-    #[must_use]
     pub const fn of_admission(
         resource: &'static str,
         kind: &'static str,
@@ -93,7 +92,6 @@ impl Drop for KindCache {
 
 impl KindCache {
     /// Creates an empty cache that has not synced yet.
-    #[must_use]
     pub fn new(kind: HostKind) -> Self {
         Self {
             kind,
@@ -105,19 +103,16 @@ impl KindCache {
     }
 
     /// The kind whose objects are cached.
-    #[must_use]
     pub const fn kind(&self) -> &HostKind {
         &self.kind
     }
 
     /// A token that fires when this cache is dropped, so that its watch can stop.
-    #[must_use]
     pub fn unused(&self) -> CancellationToken {
         self.unused.clone()
     }
 
     /// The current snapshot of the objects.
-    #[must_use]
     pub fn objects(&self) -> arc_swap::Guard<Arc<KindSnapshot>> {
         self.objects.load()
     }
@@ -132,7 +127,6 @@ impl KindCache {
     }
 
     /// Whether the first list is complete, or kube-apiserver is known not to serve the kind.
-    #[must_use]
     pub fn is_synced(&self) -> bool {
         *self.synced.borrow()
     }
@@ -150,7 +144,6 @@ impl KindCache {
 
     /// Describes this cache in the message of a failed readiness check: `resource.group`, followed by the last load error, if
     /// any.
-    #[must_use]
     pub fn readiness_text(&self) -> String {
         let problem = self.problem.lock().unwrap_or_else(PoisonError::into_inner);
         let separator = if problem.is_empty() { "" } else { ": " };

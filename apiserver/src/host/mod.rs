@@ -82,7 +82,6 @@ pub struct AccessReview {
 /// What an access review asks about: a resource or a non-resource path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Attributes {
-    /// A resource.
     Resource(ResourceAttributes),
     /// A path that is not a resource.
     Path {
@@ -151,7 +150,6 @@ pub enum SelectorOperator {
 
 impl SelectorOperator {
     /// The operator as a `SubjectAccessReview` spells it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::In => "In",
@@ -188,7 +186,6 @@ pub enum Namespace {
 
 impl Namespace {
     /// The namespace's labels; none when it is missing.
-    #[must_use]
     pub fn labels(&self) -> Option<&BTreeMap<String, String>> {
         match self {
             Self::Active(labels) | Self::Terminating(labels) => Some(labels),
@@ -211,7 +208,6 @@ pub struct ServedKind {
 pub struct NodeMetadata {
     /// Node name.
     pub name: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
 }
 

@@ -35,7 +35,6 @@ pub enum AuthConfigMapError {
     List {
         /// Key of the `ConfigMap`.
         key: &'static str,
-        /// The error.
         #[source]
         source: serde_json::Error,
     },
@@ -44,7 +43,6 @@ pub enum AuthConfigMapError {
     Header {
         /// Key of the `ConfigMap`.
         key: &'static str,
-        /// The string.
         name: String,
     },
 }

@@ -40,7 +40,6 @@ pub struct NotUtf8;
 
 impl RequestHeaderConfig {
     /// Whether a client whose verified certificate has this common name may act as the front proxy.
-    #[must_use]
     pub fn allows(&self, common_name: &str) -> bool {
         self.allowed_names
             .as_ref()
@@ -49,9 +48,6 @@ impl RequestHeaderConfig {
 
     /// Reads the user from the identity headers; `None` if they have no user name. Call this only after verifying the front
     /// proxy's certificate.
-    ///
-    /// # Errors
-    /// [`NotUtf8`].
     pub fn user(&self, headers: &HeaderMap) -> Result<Option<UserInfo>, NotUtf8> {
         let Some(name) = first_non_empty(headers, &self.username_headers)? else {
             return Ok(None);
@@ -150,7 +146,6 @@ fn first_non_empty(headers: &HeaderMap, names: &[HeaderName]) -> Result<Option<S
 
 /// Decodes the key of a user's extra attribute from a header name: lowercases `raw`, then percent-decodes it. If an escape is
 /// invalid or the decoded bytes are not UTF-8, the key is only lowercased.
-#[must_use]
 pub fn extra_key(raw: &str) -> String {
     let lower = raw.to_ascii_lowercase();
     if !escapes_are_valid(&lower) {

@@ -75,7 +75,6 @@ impl Default for ReviewTtls {
 /// Where the result of a review came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReviewSource {
-    /// The cache.
     Cache,
     /// A call to kube-apiserver.
     Host,
@@ -124,7 +123,6 @@ impl Reviews {
     }
 
     /// The host behind the caches.
-    #[must_use]
     pub fn host(&self) -> &Arc<dyn Host> {
         &self.host
     }
@@ -197,9 +195,6 @@ impl Reviews {
     ///
     /// [proxy]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/kube-aggregator/pkg/apiserver/handler_proxy.go
     /// [handler chain]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apiserver/pkg/server/config.go
-    ///
-    /// # Errors
-    /// As for [`Self::access`].
     pub async fn access_of_proxied(
         &self,
         review: &AccessReview,

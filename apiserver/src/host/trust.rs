@@ -85,13 +85,11 @@ impl TrustBundle {
     }
 
     /// The subject names of the CAs, which the TLS handshake sends to help clients choose a certificate.
-    #[must_use]
     pub fn subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()
     }
 
     /// The text that the bundle was read from.
-    #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }

@@ -64,7 +64,6 @@ impl fmt::Debug for ResponseBody {
 
 impl ResponseBody {
     /// No body.
-    #[must_use]
     pub const fn empty() -> Self {
         Self::of(Content::Empty)
     }
@@ -78,7 +77,6 @@ impl ResponseBody {
     }
 
     /// One buffer.
-    #[must_use]
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self::of(if bytes.is_empty() {
@@ -89,7 +87,6 @@ impl ResponseBody {
     }
 
     /// Several buffers in order, sent with a Content-Length.
-    #[must_use]
     pub fn chunks(chunks: impl IntoIterator<Item = Bytes>) -> Self {
         let chunks: VecDeque<Bytes> = chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect();
         let remaining = chunks.iter().map(|chunk| chunk.len() as u64).sum();
@@ -97,32 +94,27 @@ impl ResponseBody {
     }
 
     /// A streamed body, for watches. The end of the stream ends the response normally, and the client then resumes its watch.
-    #[must_use]
     pub fn stream(stream: impl Stream<Item = Bytes> + Send + 'static) -> Self {
         Self::of(Content::Stream(Box::pin(stream)))
     }
 
     /// A streamed body in which an error resets the response. Used for lists, because a truncated list could otherwise look
     /// complete.
-    #[must_use]
     pub fn abortable_stream(stream: impl Stream<Item = Result<Bytes, Truncated>> + Send + 'static) -> Self {
         Self::of(Content::Abortable(Box::pin(stream)))
     }
 
     /// Whether the body is streamed, so that its length is unknown.
-    #[must_use]
     pub const fn is_stream(&self) -> bool {
         matches!(self.content, Content::Stream(_) | Content::Abortable(_))
     }
 
     /// Whether the body is one finite document, such as an object or a list, and not the stream of a watch.
-    #[must_use]
     pub const fn is_document(&self) -> bool {
         !matches!(self.content, Content::Stream(_))
     }
 
     /// How many bytes are left to send; `None` for a stream.
-    #[must_use]
     pub fn size(&self) -> Option<u64> {
         match &self.content {
             Content::Empty => Some(0),
@@ -165,7 +157,6 @@ impl ResponseBody {
     }
 
     /// The time at which the stream is reset, if [`Self::reset_at`] or [`Self::with_deadline`] has set one.
-    #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
@@ -300,7 +291,6 @@ enum Source {
 
 impl RequestBody {
     /// A body in memory.
-    #[must_use]
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         Self(Source::Bytes(bytes.into()))
     }
@@ -311,7 +301,6 @@ impl RequestBody {
     }
 
     /// The largest size that the body can have, in bytes: its Content-Length, or [`BODY_LIMIT`] if its length is unknown.
-    #[must_use]
     pub fn max_bytes(&self) -> usize {
         match &self.0 {
             Source::Bytes(bytes) => bytes.len(),

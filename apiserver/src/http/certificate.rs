@@ -97,7 +97,6 @@ impl fmt::Debug for PeerCertificates {
 
 impl PeerCertificates {
     /// Wraps the chain from the TLS handshake; `None` if the client presented no certificate.
-    #[must_use]
     pub fn new(chain: &[CertificateDer<'_>]) -> Option<Self> {
         let leaf = chain.first()?;
         Some(Self {
@@ -111,9 +110,6 @@ impl PeerCertificates {
     }
 
     /// Returns the fields of the leaf certificate, if it chains to a CA in `bundle` and is valid at `now`.
-    ///
-    /// # Errors
-    /// [`CertificateError`].
     pub fn verified(&self, bundle: &Arc<TrustBundle>, now: Timestamp) -> Result<&Leaf, CertificateError> {
         let leaf = self.leaf.as_ref().map_err(|unreadable| *unreadable)?;
         let second = now.as_second();

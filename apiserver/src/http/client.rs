@@ -42,7 +42,6 @@ const CALLS_IN_FLIGHT: usize = 128;
 pub struct CallTarget {
     /// The server's host name or IP address. The server's certificate must be valid for it.
     pub host: String,
-    /// Port.
     pub port: u16,
     /// The CAs that verify the server's certificate, and the client certificate to present, if any.
     pub trust: Arc<ClientTlsConfig>,
@@ -58,7 +57,6 @@ impl CallTarget {
     }
 
     /// The target's `host:port` as written in a URL, with an IPv6 address in brackets.
-    #[must_use]
     pub fn authority(&self) -> String {
         host_and_port(&self.host, self.port)
     }
@@ -78,7 +76,6 @@ pub(crate) fn host_and_port(host: &str, port: u16) -> String {
 pub struct HttpResponse {
     /// HTTP status.
     pub code: StatusCode,
-    /// Headers.
     pub headers: HeaderMap,
     /// The whole body.
     pub body: Bytes,
@@ -93,7 +90,6 @@ pub enum CallError {
     /// The DNS lookup of the host failed.
     #[error("dial tcp: lookup {host}: {source}")]
     Resolve {
-        /// The host.
         host: String,
         /// The underlying error.
         #[source]
@@ -102,7 +98,6 @@ pub enum CallError {
     /// The TCP connection could not be established.
     #[error("dial tcp {address}: connect: {}", connect_text(.source))]
     Connect {
-        /// The address.
         address: SocketAddr,
         /// The underlying error.
         #[source]
@@ -168,7 +163,6 @@ pub struct Client {
 
 impl Client {
     /// A client that finds hosts with this resolver.
-    #[must_use]
     pub fn new(resolver: impl Resolver + 'static) -> Self {
         Self {
             lookups: Lookups::new(resolver),
@@ -177,9 +171,6 @@ impl Client {
     }
 
     /// Posts a JSON body. `headers` are sent in addition to the standard ones, and `path` includes the query string.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn post(
         &self,
         target: &CallTarget,

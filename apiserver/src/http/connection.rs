@@ -104,7 +104,6 @@ pub struct Connection {
 
 impl Connection {
     /// A connection from `remote`.
-    #[must_use]
     pub fn new(remote: SocketAddr, http2: bool, certificates: Option<PeerCertificates>) -> Self {
         Self {
             remote,

@@ -18,7 +18,6 @@ pub struct StatusExtension(pub Arc<Status>);
 
 impl ApiError {
     /// Builds the response for this error. Its body is a Status in JSON, or the plain message if [`ApiError::is_text`] is true.
-    #[must_use]
     pub fn into_response(self) -> Response<ResponseBody> {
         if self.is_text() {
             let body = Bytes::from(self.status().message.clone().into_owned());
@@ -30,7 +29,6 @@ impl ApiError {
 
     /// The response with a body that the caller has encoded. Sets the status code and Content-Type, and also Retry-After and
     /// X-Content-Type-Options if the error calls for them.
-    #[must_use]
     pub fn into_response_with(self, content_type: &'static str, body: Bytes) -> Response<ResponseBody> {
         let mut response = Response::new(ResponseBody::full(body));
         *response.status_mut() = self.code();

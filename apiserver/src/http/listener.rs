@@ -52,7 +52,6 @@ impl Listener {
     }
 
     /// The address that was passed to `bind`, with the port that was chosen.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }

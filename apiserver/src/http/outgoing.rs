@@ -79,7 +79,6 @@ impl OutgoingResponses {
 
     /// Drops the bodies of HTTP/2 responses whose clients have read nothing for [`READ_TIMEOUT`]. Returns false if a streamed
     /// HTTP/1.1 response is still unfinished after its deadline, in which case the caller must close the connection.
-    #[must_use]
     pub(super) fn drop_stalled(&self) -> bool {
         let mut abandoned = Vec::new();
         let mut in_time = true;

@@ -42,38 +42,32 @@ pub struct RequestInFlight {
 
 impl ShutdownStages {
     /// Creates the stages of a server whose shutdown has not begun.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// A token that fires when the shutdown begins. `/readyz` fails from then on.
-    #[must_use]
     pub fn unready(&self) -> &CancellationToken {
         &self.0.unready
     }
 
     /// A token that fires when the listener must close, and open connections are asked to close.
-    #[must_use]
     pub fn closed(&self) -> &CancellationToken {
         &self.0.closed
     }
 
     /// A token that fires when watches must end.
-    #[must_use]
     pub fn ending(&self) -> &CancellationToken {
         &self.0.ending
     }
 
     /// A token that fires when serving has ended, to stop the background tasks.
-    #[must_use]
     pub fn stopped(&self) -> &CancellationToken {
         &self.0.stopped
     }
 
     /// Makes the shutdown wait for a request, until the returned guard is dropped. Not used for watches. Returns `None` once the
     /// shutdown has stopped waiting for requests.
-    #[must_use]
     pub fn begin_request(&self) -> Option<RequestInFlight> {
         if self.0.ending.is_cancelled() {
             return None;
@@ -84,7 +78,6 @@ impl ShutdownStages {
     }
 
     /// The tasks of open connections.
-    #[must_use]
     pub fn connections(&self) -> &TaskTracker {
         &self.0.connections
     }

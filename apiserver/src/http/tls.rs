@@ -73,7 +73,6 @@ impl Tls {
     }
 
     /// The configuration for a new connection.
-    #[must_use]
     pub fn current(&self) -> Arc<ServerConfig> {
         self.current.load_full()
     }

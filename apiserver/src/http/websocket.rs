@@ -35,7 +35,6 @@ const BATCH_BYTES: usize = 64 * 1024;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a request asks for an upgrade to WebSocket.
-#[must_use]
 pub fn is_upgrade(headers: &HeaderMap) -> bool {
     let text = |name| {
         headers
@@ -100,7 +99,6 @@ impl Handshake {
     }
 
     /// The response that accepts the handshake. Each chunk of `messages` becomes a message.
-    #[must_use]
     pub fn response(self, messages: ResponseBody, framing: Framing) -> Response<ResponseBody> {
         let mut response = Response::new(messages);
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;

@@ -53,7 +53,6 @@ impl AuditMetrics {
     }
 
     /// Counts audit events that the backend `plugin` has dropped, and returns that backend's total.
-    #[must_use]
     pub fn lost(&self, plugin: &'static str, events: usize) -> u64 {
         let errors = self.errors.get_or_create(&PluginLabels { plugin });
         let events = events as u64;

@@ -10,13 +10,11 @@ pub struct Exposition(Registry);
 
 impl Exposition {
     /// The metrics of `registry`.
-    #[must_use]
     pub fn new(registry: Registry) -> Self {
         Self(registry)
     }
 
     /// The response to `GET /metrics`, in the Prometheus text format 0.0.4.
-    #[must_use]
     pub fn respond(&self) -> Response<Bytes> {
         let mut text = String::new();
         // Writing to a String cannot fail, so an error means that a metric cannot be encoded. Log it, and serve the truncated

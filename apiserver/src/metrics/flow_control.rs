@@ -85,7 +85,6 @@ impl FlowMetrics {
     }
 
     /// Counts a request as waiting until the returned guard is dropped.
-    #[must_use]
     pub fn waiting(&self, level: &'static str) -> FlowWaiting {
         let in_queue = self.in_queue.get_or_create_owned(&labels(level));
         in_queue.inc();
@@ -118,7 +117,6 @@ pub struct FlowWaiting {
 
 impl FlowWaiting {
     /// Ends the wait, and counts the request as executing until the returned guard is dropped.
-    #[must_use]
     pub fn dispatched(self) -> FlowExecuting {
         self.metrics.waited(self.level, self.since, "true");
         self.metrics.dispatched(self.level);

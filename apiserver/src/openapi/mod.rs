@@ -77,7 +77,6 @@ pub struct OpenApi {
 
 impl OpenApi {
     /// Builds the documents for the resources in `catalog`. `clock` is used for the `Expires` header.
-    #[must_use]
     pub fn new(catalog: &Catalog, clock: Arc<dyn Clock>) -> Self {
         let group_versions: BTreeMap<String, Document> = catalog
             .group_versions()
@@ -109,7 +108,6 @@ impl OpenApi {
     }
 
     /// The response to `/openapi/v2`, `/openapi/v3` or a path below `/openapi/v3`; `None` for other paths.
-    #[must_use]
     pub fn respond(
         &self,
         path: &str,

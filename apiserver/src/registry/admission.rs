@@ -35,7 +35,6 @@ pub enum Operation {
 pub enum Options<'a> {
     /// The options of a create or an update, including a patch.
     Write(&'a WriteOptions),
-    /// The options of a delete.
     Delete(&'a DeleteOptions),
 }
 
@@ -76,13 +75,11 @@ pub struct WriteAttributes<'a> {
 impl WriteAttributes<'_> {
     /// The object's name in the API version that the client used. It differs from the stored name for an Evacuation, which shows
     /// an EvictionRequest in an older API.
-    #[must_use]
     pub fn served_name(&self) -> Cow<'_, str> {
         self.name_in(self.endpoint)
     }
 
     /// The object's name in the API version of `endpoint`.
-    #[must_use]
     pub fn name_in(&self, endpoint: &Endpoint) -> Cow<'_, str> {
         match self.object.or(self.old) {
             Some(object) if endpoint.served_version().alias.is_some() => endpoint.name_of(object),
@@ -107,7 +104,6 @@ impl WriteAttributes<'_> {
 
     /// Whether an update changes only managed fields and the resourceVersion. Such an update of an EvictionRequest needs no
     /// permission on its pod, because storage migration tools send these updates without having that permission.
-    #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let (Some(new), Some(old)) = (self.object, self.old) else {
             return false;

@@ -26,7 +26,6 @@ struct CommonMetadata<'a> {
 
 /// Returns a function that reads the labels and selectable fields from a stored value. The function omits labels that it
 /// cannot decode.
-#[must_use]
 pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     let resource = Arc::clone(resource);
     Arc::new(move |_, value| {

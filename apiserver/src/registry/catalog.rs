@@ -13,7 +13,6 @@ pub struct Catalog {
 
 impl Catalog {
     /// A catalog of these resources. Aggregated discovery lists them in this order.
-    #[must_use]
     pub fn new(resources: Vec<Arc<Resource>>) -> Self {
         Self { resources }
     }
@@ -25,7 +24,6 @@ impl Catalog {
 
     /// All served group-versions, in the order of the resources and their versions. The first version of a group is its preferred
     /// one.
-    #[must_use]
     pub fn group_versions(&self) -> Vec<(&'static str, &'static str)> {
         let mut found: Vec<(&'static str, &'static str)> = Vec::new();
         for resource in &self.resources {

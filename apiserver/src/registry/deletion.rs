@@ -23,7 +23,6 @@ pub enum Deletion {
 /// `gc_finalizers` has the names of the garbage collector's finalizers for orphaning and foreground deletion. `is_obsolete` tells
 /// whether a finalizer no longer blocks the removal. `grace` is the grace period in seconds, or `None` for kinds without graceful
 /// deletion.
-#[must_use]
 pub fn decide(
     object: &Value,
     options: &DeleteOptions,
@@ -149,7 +148,6 @@ fn grace_period(object: &Value) -> i64 {
 
 /// Whether an update completes a deletion: the object is being deleted, no grace period is left, and no finalizer blocks the
 /// removal.
-#[must_use]
 pub fn is_complete(new: &Value, is_obsolete: impl Fn(&str) -> bool) -> bool {
     is_terminating(new)
         && grace_period(new) == 0

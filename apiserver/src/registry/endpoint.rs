@@ -43,7 +43,6 @@ const SOURCE_HUB_ANNOTATION: &str = "conversion.coordination.k8s.io/shown-from";
 impl Endpoint {
     /// The endpoint with this plural and version; `None` if the resource has none. The plural is the resource's own, or an
     /// alias's.
-    #[must_use]
     pub fn of(resource: &Arc<Resource>, plural: &str, version: &str) -> Option<Self> {
         let served_version = resource.served_version(plural, version)?;
         Some(Self {
@@ -61,7 +60,6 @@ impl Endpoint {
     }
 
     /// The endpoint of the stored version.
-    #[must_use]
     pub fn stored(resource: &Arc<Resource>) -> Self {
         Self {
             resource: Arc::clone(resource),
@@ -70,25 +68,21 @@ impl Endpoint {
     }
 
     /// The resource that stores the objects.
-    #[must_use]
     pub const fn resource(&self) -> &Arc<Resource> {
         &self.resource
     }
 
     /// The version in which this endpoint serves the objects.
-    #[must_use]
     pub fn served_version(&self) -> &ServedVersion {
         &self.served_version
     }
 
     /// The kind, in CamelCase.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         self.served_version.names.kind
     }
 
     /// The plural with its group, for error messages.
-    #[must_use]
     pub fn group_resource(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.resource.group,
@@ -97,7 +91,6 @@ impl Endpoint {
     }
 
     /// The kind with its group, for error messages about invalid objects.
-    #[must_use]
     pub fn group_kind(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.resource.group,
@@ -121,14 +114,12 @@ impl Endpoint {
     }
 
     /// The error for an object that does not exist.
-    #[must_use]
     pub fn not_found(&self, name: &str) -> ApiError {
         ApiError::not_found(self.group_resource(), name)
     }
 
     /// Whether the error says that an object of this resource does not exist. A 404 can also be about something that admission
     /// looks up, such as the object's namespace.
-    #[must_use]
     pub fn is_not_found(&self, error: &ApiError) -> bool {
         let details = error.status().details.as_ref();
         error.is(Reason::NotFound)
@@ -149,7 +140,6 @@ impl Endpoint {
     }
 
     /// The name that a stored object has in this version.
-    #[must_use]
     pub fn name_of<'a>(&self, hub: &'a Value) -> Cow<'a, str> {
         match self.served_version.alias {
             None => Cow::Borrowed(metadata_text(hub, "name")),
@@ -158,7 +148,6 @@ impl Endpoint {
     }
 
     /// Converts a stored UID to the UID that this version shows, or the reverse: the conversion is its own inverse.
-    #[must_use]
     pub fn convert_uid<'a>(&self, uid: &'a str) -> Cow<'a, str> {
         match self.served_version.alias {
             Some(alias) if !uid.is_empty() => Cow::Owned((alias.other_uid)(uid)),
@@ -179,7 +168,6 @@ impl Endpoint {
     }
 
     /// Rewrites the field paths of validation errors from the stored version to this version.
-    #[must_use]
     pub fn errors_in_served_version(&self, errors: ErrorList) -> ErrorList {
         if self.served_version.paths.is_empty() {
             return errors;
@@ -303,7 +291,6 @@ impl Endpoint {
     }
 
     /// Converts managed fields entries from how this version shows them to how they are stored.
-    #[must_use]
     pub fn stored_managed_fields(&self, mut entries: Option<Value>) -> Option<Value> {
         if self.served_version.alias.is_some()
             && let Some(entries) = &mut entries
@@ -375,7 +362,6 @@ pub struct ManagedFieldsConverter<'a> {
 
 impl<'a> ManagedFieldsConverter<'a> {
     /// Creates the converter for a write to `endpoint` at the time `now`.
-    #[must_use]
     pub fn new(endpoint: &'a Endpoint, now: Timestamp) -> Self {
         Self {
             endpoint,

@@ -36,13 +36,11 @@ pub fn strings(object: &Value, member: &str) -> Vec<String> {
 }
 
 /// The format of timestamps in metadata: RFC 3339 with whole seconds.
-#[must_use]
 pub fn time_text(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 /// Whether the object is being deleted.
-#[must_use]
 pub fn is_terminating(object: &Value) -> bool {
     object
         .get("metadata")
@@ -50,7 +48,6 @@ pub fn is_terminating(object: &Value) -> bool {
 }
 
 /// The generation; 0 when absent.
-#[must_use]
 pub fn generation(object: &Value) -> i64 {
     object
         .pointer("/metadata/generation")

@@ -54,7 +54,6 @@ impl Registration {
     /// # Panics
     /// If there is no table, or the numbers of tables and served versions differ. Registrations are built at compile time, so
     /// such a kind does not compile.
-    #[must_use]
     pub const fn new(
         kind: Kind,
         strategy: MakeStrategy,
@@ -76,13 +75,11 @@ impl Registration {
     }
 
     /// The names, the scope and the served versions of the kind.
-    #[must_use]
     pub const fn kind(&self) -> &Kind {
         &self.kind
     }
 
     /// Valid sample objects of the kind, for tests.
-    #[must_use]
     pub const fn sample(&self) -> &Sample {
         &self.sample
     }

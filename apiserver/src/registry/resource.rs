@@ -119,7 +119,6 @@ impl std::fmt::Debug for Resource {
 
 impl Resource {
     /// The subresources in a version, `status` first.
-    #[must_use]
     pub fn subresources(&self, served_version: &ServedVersion) -> Vec<Subresource> {
         let status = self.has_status.then_some(Subresource {
             name: "status",
@@ -134,14 +133,12 @@ impl Resource {
     }
 
     /// Whether objects live in namespaces.
-    #[must_use]
     pub const fn is_namespaced(&self) -> bool {
         matches!(self.scope, Scope::Namespaced)
     }
 
     /// The served version with this version name and plural. The plural is the resource's own, or that of a second resource that
     /// shows the same objects, such as `evacuations`.
-    #[must_use]
     pub fn served_version(&self, plural: &str, version: &str) -> Option<&Arc<ServedVersion>> {
         let mut served_versions = self
             .served_versions
@@ -151,7 +148,6 @@ impl Resource {
     }
 
     /// The served version with this `apiVersion`, ignoring aliases (other resources that show the same objects).
-    #[must_use]
     pub fn served_version_of(&self, api_version: &str) -> Option<&Arc<ServedVersion>> {
         let mut served_versions = self
             .served_versions
@@ -164,7 +160,6 @@ impl Resource {
     ///
     /// # Panics
     /// If `served_versions` is empty, which it must not be.
-    #[must_use]
     #[expect(clippy::expect_used, reason = "a resource is made with at least one version")]
     pub fn storage_version(&self) -> &Arc<ServedVersion> {
         self.served_versions.first().expect("a resource has a version")
@@ -218,7 +213,6 @@ impl Resource {
     }
 
     /// The plural with its group, for error messages.
-    #[must_use]
     pub const fn group_resource(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.group,
@@ -227,7 +221,6 @@ impl Resource {
     }
 
     /// The kind with its group, for error messages about invalid objects.
-    #[must_use]
     pub const fn group_kind(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.group,
@@ -245,7 +238,6 @@ impl Resource {
 
     /// The fields that a write to `part` (the main resource or the status) cannot change. The writer does not become their field
     /// manager.
-    #[must_use]
     pub fn reset_fields(&self, part: ObjectPart) -> &'static FieldSet {
         match part {
             ObjectPart::Main if self.has_status => reset_by_object(),
@@ -263,7 +255,6 @@ impl Resource {
     }
 
     /// The range of storage keys of all objects, or of those in one namespace.
-    #[must_use]
     pub fn range(&self, namespace: Option<&str>) -> KeyRange {
         match namespace {
             None => KeyRange::resource(self.key_group(), self.plural),
@@ -272,7 +263,6 @@ impl Resource {
     }
 
     /// The group and the plural as they are spelled in storage keys.
-    #[must_use]
     pub const fn key_prefix(&self) -> (&'static str, &'static str) {
         (self.key_group(), self.plural)
     }
@@ -287,7 +277,6 @@ struct UnknownStoredVersion {
 }
 
 /// `group/version`, or the version alone for core.
-#[must_use]
 pub fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() {
         version.to_owned()
@@ -297,7 +286,6 @@ pub fn api_version(group: &str, version: &str) -> String {
 }
 
 /// A string member of `metadata`; empty when absent.
-#[must_use]
 pub fn metadata_text<'a>(object: &'a Value, member: &str) -> &'a str {
     object
         .get("metadata")

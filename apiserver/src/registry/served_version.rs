@@ -47,13 +47,11 @@ pub struct ServedVersion {
 
 impl ServedVersion {
     /// Whether objects of this version have the same fields as the stored version (the hub), and so need no conversion.
-    #[must_use]
     pub const fn is_hub(&self) -> bool {
         matches!(self.conversion, Conversion::Identity)
     }
 
     /// An identifier that is unique among the served versions of the kind: the version name, or an alias's plural.
-    #[must_use]
     pub fn id(&self) -> &'static str {
         self.alias.map_or(self.version, |alias| alias.names.plural)
     }
@@ -90,7 +88,6 @@ impl ServedVersion {
     }
 
     /// The path of a field in this version, given its path in the hub.
-    #[must_use]
     pub fn path<'a>(&self, hub: &'a str) -> Cow<'a, str> {
         let plain = without_indices(hub);
         let renamed = self.paths.iter().find_map(|(stored, served)| {
@@ -108,7 +105,6 @@ impl ServedVersion {
 
     /// The names under which the garbage collector's `orphan` and `foregroundDeletion` finalizers are stored for this version. An
     /// alias has its own names, because its objects have other dependents than the stored objects.
-    #[must_use]
     pub fn collection_finalizers(&self) -> CollectionFinalizers {
         self.alias
             .map_or(CollectionFinalizers::STORED, |alias| alias.collection_finalizers)

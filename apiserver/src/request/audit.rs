@@ -40,7 +40,6 @@ pub enum AuditLevel {
 
 impl AuditLevel {
     /// The level as audit policies and audit events spell it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::None => "None",
@@ -100,7 +99,6 @@ impl fmt::Debug for AuditRecord {
 
 impl AuditRecord {
     /// The record of a request that is audited at this level.
-    #[must_use]
     pub fn new(level: AuditLevel) -> Self {
         Self((level > AuditLevel::None).then(|| {
             Arc::new(Record {
@@ -111,13 +109,11 @@ impl AuditRecord {
     }
 
     /// The audit level of the request.
-    #[must_use]
     pub fn level(&self) -> AuditLevel {
         self.0.as_ref().map_or(AuditLevel::None, |record| record.level)
     }
 
     /// Whether the request is audited at this level or above. Callers use this to skip computing data that would not be recorded.
-    #[must_use]
     pub fn includes(&self, level: AuditLevel) -> bool {
         self.level() >= level
     }
@@ -193,7 +189,6 @@ impl AuditRecord {
     }
 
     /// What is recorded so far.
-    #[must_use]
     pub fn contents(&self) -> AuditContents {
         match &self.0 {
             Some(record) => record

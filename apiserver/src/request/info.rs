@@ -29,7 +29,6 @@ pub enum Verb {
     Patch,
     /// Delete an object.
     Delete,
-    /// Delete a collection.
     DeleteCollection,
     /// The deprecated `/proxy/` path; nothing serves it.
     Proxy,
@@ -39,7 +38,6 @@ pub enum Verb {
 
 impl Verb {
     /// The verb as access reviews and error messages spell it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -56,7 +54,6 @@ impl Verb {
     }
 
     /// Whether the verb is anything but get, list and watch. Flow control limits such requests separately from reads.
-    #[must_use]
     pub const fn is_mutating(self) -> bool {
         !matches!(self, Self::Get | Self::List | Self::Watch)
     }
@@ -106,7 +103,6 @@ pub struct ResourceRequest {
 
 impl ResourceRequest {
     /// The object name for the access review: the one in the field selector if there is one, otherwise the one in the path.
-    #[must_use]
     pub fn review_name(&self) -> &str {
         self.selected_name.as_deref().unwrap_or(&self.name)
     }
@@ -137,7 +133,6 @@ impl RequestInfo {
     }
 
     /// Whether the request is exempt from the request timeout. True for watches, and for the `/proxy/` and `/debug/pprof/` paths.
-    #[must_use]
     pub fn is_long_running(&self) -> bool {
         match &self.resource {
             Some(resource) => matches!(resource.verb, Verb::Watch | Verb::Proxy),
@@ -146,7 +141,6 @@ impl RequestInfo {
     }
 
     /// Whether the request counts as a write for flow control and metrics.
-    #[must_use]
     pub fn is_mutating(&self) -> bool {
         match &self.resource {
             Some(resource) => resource.verb.is_mutating(),
@@ -155,7 +149,6 @@ impl RequestInfo {
     }
 
     /// The verb for the access review: the resource verb, or the lower-case HTTP method for a non-resource path.
-    #[must_use]
     pub fn review_verb(&self) -> String {
         match &self.resource {
             Some(resource) => resource.verb.as_str().to_owned(),
@@ -165,7 +158,6 @@ impl RequestInfo {
 }
 
 /// The `User-Agent`; empty when absent or not text.
-#[must_use]
 pub fn user_agent(headers: &HeaderMap) -> &str {
     headers
         .get(header::USER_AGENT)

@@ -47,7 +47,6 @@ pub enum MediaType {
 }
 
 /// The media types of objects, as error messages list them; `has_protobuf` is whether the kind has a protobuf message.
-#[must_use]
 pub const fn object_types(has_protobuf: bool) -> &'static [&'static str] {
     if has_protobuf {
         OBJECT_TYPES
@@ -59,7 +58,6 @@ pub const fn object_types(has_protobuf: bool) -> &'static [&'static str] {
 impl MediaType {
     /// The encoding of a request body, given its `Content-Type` without parameters. An empty type means JSON. `None` if the type
     /// is not supported.
-    #[must_use]
     pub fn of_body(media_type: &str) -> Option<Self> {
         match media_type {
             "" | "application/json" | "*/*" => Some(Self::Json),
@@ -71,7 +69,6 @@ impl MediaType {
     }
 
     /// The value of `Content-Type`.
-    #[must_use]
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -82,7 +79,6 @@ impl MediaType {
     }
 
     /// The value of `Content-Type` of a watch. Negotiation rejects watches in YAML.
-    #[must_use]
     pub const fn watch_content_type(self) -> &'static str {
         match self {
             Self::Json | Self::Yaml => "application/json",
@@ -103,7 +99,6 @@ pub enum MetaVersion {
 
 impl MetaVersion {
     /// The `apiVersion`.
-    #[must_use]
     pub const fn api_version(self) -> &'static str {
         match self {
             Self::V1 => "meta.k8s.io/v1",
@@ -131,7 +126,6 @@ pub enum Transform {
 pub enum ResponseKind {
     /// One object.
     Object,
-    /// A list.
     List,
     /// A stream of events.
     Watch,

@@ -9,7 +9,6 @@ use crate::error::ApiError;
 pub enum IncludeObject {
     /// Nothing.
     None,
-    /// Its metadata.
     Metadata,
     /// The whole object.
     Object,

@@ -16,7 +16,6 @@ pub struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Parses the text after the `?`.
-    #[must_use]
     pub fn parse(query: &str) -> Self {
         if query.is_empty() {
             return Self::default();
@@ -32,7 +31,6 @@ impl Query {
     }
 
     /// The first value of a parameter; `None` if the parameter is absent, and the empty string if it is present without a value.
-    #[must_use]
     pub fn first(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
@@ -46,7 +44,6 @@ impl Query {
     }
 
     /// Whether the parameter is present.
-    #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.first(name).is_some()
     }
@@ -55,7 +52,6 @@ impl Query {
     /// true**, even the empty string. `None` if the parameter is absent.
     ///
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apimachinery/pkg/runtime/conversion.go>
-    #[must_use]
     pub fn boolean(&self, name: &str) -> Option<bool> {
         self.first(name)
             .map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))

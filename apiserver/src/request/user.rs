@@ -26,7 +26,6 @@ pub struct UserInfo {
 
 impl UserInfo {
     /// The user without a credential.
-    #[must_use]
     pub fn anonymous() -> Self {
         Self {
             name: ANONYMOUS.to_owned(),
@@ -36,13 +35,11 @@ impl UserInfo {
     }
 
     /// Whether the user belongs to `group`.
-    #[must_use]
     pub fn in_group(&self, group: &str) -> bool {
         self.groups.iter().any(|own| own == group)
     }
 
     /// Whether this is the user [`ANONYMOUS`].
-    #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.name == ANONYMOUS
     }

@@ -68,7 +68,6 @@ pub enum RunError {
     /// The port cannot be bound.
     #[error("cannot listen on {address}")]
     Bind {
-        /// The address.
         address: SocketAddr,
         /// The operating system's error.
         #[source]

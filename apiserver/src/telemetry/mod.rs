@@ -25,9 +25,6 @@ pub enum TelemetryError {
 }
 
 /// Sets up the log of the process. May be called once.
-///
-/// # Errors
-/// [`TelemetryError`].
 pub fn init(config: &LogConfig) -> Result<(), TelemetryError> {
     let filter = EnvFilter::try_new(&config.level).map_err(TelemetryError::Level)?;
     let registry = tracing_subscriber::registry().with(filter);

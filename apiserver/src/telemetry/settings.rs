@@ -71,9 +71,6 @@ struct TracingFile {
 
 impl TracingSettings {
     /// Reads a `TracingConfiguration` of `apiserver.config.k8s.io`, in version `v1` or `v1beta1`.
-    ///
-    /// # Errors
-    /// [`TracingFileError`].
     pub fn read(path: &Path) -> Result<Self, TracingFileError> {
         let text = drydock_connect::file::read_text(path).map_err(|source| TracingFileError::Read {
             path: path.to_owned(),

@@ -73,9 +73,6 @@ struct CurrentTracer(SdkTracer);
 impl RequestTracer {
     /// Sets up the export of spans. No connection to the collector is made until there are spans. `instance` identifies this
     /// replica.
-    ///
-    /// # Errors
-    /// [`TelemetryError::Collector`].
     pub fn start(settings: &TracingSettings, instance: &str) -> Result<Arc<Self>, TelemetryError> {
         let exporter = SpanExporter::builder()
             .with_tonic()
@@ -108,7 +105,6 @@ impl RequestTracer {
     }
 
     /// Begins the span of a request of `user`.
-    #[must_use]
     pub fn begin(
         &self,
         info: &RequestInfo,
@@ -199,7 +195,6 @@ impl Drop for ChildSpan {
 }
 
 /// Begins a child span of the current request; `None` if there is no current request, or it is not sampled.
-#[must_use]
 pub fn open(name: &'static str) -> Option<ChildSpan> {
     let current = Context::current();
     let CurrentTracer(tracer) = current

@@ -10,7 +10,6 @@ use crate::terminal::printable;
 const GAP: usize = 3;
 
 /// Renders a header and rows in aligned columns, without trailing spaces. Each row must have as many cells as the header.
-#[must_use]
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut lines = vec![header.join("\t")];
     for row in rows {

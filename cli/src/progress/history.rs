@@ -69,19 +69,16 @@ impl ProgressHistory {
     }
 
     /// Whether more than one snapshot was added, so that there can be progress to show.
-    #[must_use]
     pub const fn shows_progress(&self) -> bool {
         self.observations > 1
     }
 
     /// The highest number of pods that still had to leave this node, over all snapshots.
-    #[must_use]
     pub fn peak(&self, node: &str) -> usize {
         self.peaks.get(node).copied().unwrap_or_default()
     }
 
     /// Estimates the remaining time from the rate at which pods have left since the oldest kept measurement, or reports a stall.
-    #[must_use]
     pub fn pace(&self, now: Timestamp) -> Pace {
         let (Some((begin, first)), Some((_, left))) = (self.measurements.front(), self.measurements.back())
         else {

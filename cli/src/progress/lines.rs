@@ -15,7 +15,6 @@ use crate::output::counted;
 use crate::terminal::printable;
 
 /// The lines that describe what changed between two snapshots. Without `before`, they describe all of `after`.
-#[must_use]
 pub fn changes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
     let mut lines = Vec::new();
     if before.is_none_or(|before| before.stage != after.stage) {

@@ -101,7 +101,6 @@ pub struct ActiveInterceptor {
 impl ActiveInterceptor {
     /// The active interceptor of the pod's EvictionRequest. The built-in interceptors that only evict the pod are left out,
     /// except while the controller has postponed the eviction.
-    #[must_use]
     pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
         let active = status
@@ -203,7 +202,6 @@ impl From<&Blocker> for DrainBlocker {
 
 impl DrainSnapshot {
     /// Builds a snapshot from a maintenance, its nodes, and the pods on them.
-    #[must_use]
     pub fn new(maintenance: &NodeMaintenance, nodes: &[Node], pods: &[Pod]) -> Self {
         let empty = NodeMaintenanceStatus::default();
         let status = maintenance.status.as_ref().unwrap_or(&empty);
@@ -321,7 +319,6 @@ impl DrainSnapshot {
     ///
     /// The advice covers missing nodes, hooks, the blockers that concern Drydock itself, and nodes that the maintenance skips
     /// after a restore from a backup or a forced release.
-    #[must_use]
     pub fn hints(&self, columns: usize) -> Vec<String> {
         let mut lines = Vec::new();
         for own in &self.staying {
@@ -351,7 +348,6 @@ impl DrainSnapshot {
 
     /// Whether the maintenance cannot become `Drained`, because `kubectl drydock release --force` has released all its undrained
     /// nodes.
-    #[must_use]
     pub fn is_given_up(&self, maintenance: &NodeMaintenance) -> bool {
         let released = self
             .blockers
@@ -391,7 +387,6 @@ impl DrainSnapshot {
 
     /// Builds a snapshot from the maintenance's status alone, as is done for a drain with too many nodes to read. A node's `left`
     /// is then the controller's count of the pods that are left to drain.
-    #[must_use]
     pub fn from_status(maintenance: &NodeMaintenance) -> Self {
         let statuses = maintenance.status.iter().flat_map(|status| &status.node_statuses);
         let progress = statuses
@@ -452,7 +447,6 @@ impl DrainSnapshot {
     }
 
     /// How many nodes a maintenance selects, according to its status.
-    #[must_use]
     pub fn selected(maintenance: &NodeMaintenance) -> usize {
         count(
             maintenance
@@ -464,7 +458,6 @@ impl DrainSnapshot {
 
     /// How many pods must still leave, summed over `nodes`. If the snapshot comes from the status alone, the sum can be too low,
     /// because the status of a very large maintenance omits some nodes.
-    #[must_use]
     pub fn left(&self) -> usize {
         self.nodes.iter().map(|node| node.left).sum()
     }

@@ -20,7 +20,6 @@ const WIDEST_NAME: usize = 40;
 const MOST_BLOCKERS: usize = 5;
 
 /// Renders a screen of at most `rows` lines. Lines are cut or wrapped at `columns`, except those with a command.
-#[must_use]
 pub fn render(
     snapshot: &DrainSnapshot,
     history: &ProgressHistory,

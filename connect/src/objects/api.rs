@@ -1,9 +1,6 @@
 //! The calls of `kube::Api` that our programs make, with the same names and arguments.
-
-#![expect(
-    clippy::missing_errors_doc,
-    reason = "every call fails as that of `kube::Api` does, or with an `Unreadable`"
-)]
+//!
+//! Every call fails as that of `kube::Api` does, or with an `Unreadable`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -48,7 +45,6 @@ async fn send(client: &Client, request: Built) -> kube::Result<String> {
 }
 
 /// A client that repairs every response, for a library that decodes with `kube::Api` and writes nothing back. It cannot watch.
-#[must_use]
 pub fn repairing_client(client: Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     let service = tower::service_fn(move |request: Request<Body>| {
@@ -128,13 +124,11 @@ impl<K> fmt::Debug for Api<K> {
 
 impl<K> Api<K> {
     /// The path of the collection.
-    #[must_use]
     pub fn resource_url(&self) -> &str {
         &self.requests.url_path
     }
 
     /// The client that sends the calls.
-    #[must_use]
     pub fn into_client(self) -> Client {
         self.client
     }
@@ -178,7 +172,6 @@ impl<K> Api<K> {
 
 impl<K: Resource> Api<K> {
     /// The objects of one namespace, or with `None` of all.
-    #[must_use]
     pub fn new(client: Client, namespace: Option<&str>, kind: &K::DynamicType) -> Self {
         Self {
             client,
@@ -193,7 +186,6 @@ impl<K: Resource> Api<K> {
     }
 
     /// The objects of all namespaces, or of a cluster-scoped kind.
-    #[must_use]
     pub fn all(client: Client) -> Self
     where
         K::DynamicType: Default,
@@ -202,7 +194,6 @@ impl<K: Resource> Api<K> {
     }
 
     /// The objects of one namespace.
-    #[must_use]
     pub fn namespaced(client: Client, namespace: &str) -> Self
     where
         K: Resource<Scope = NamespaceResourceScope>,
@@ -212,13 +203,11 @@ impl<K: Resource> Api<K> {
     }
 
     /// As [`Self::all`], for a kind that is known only at run time.
-    #[must_use]
     pub fn all_with(client: Client, kind: &K::DynamicType) -> Self {
         Self::new(client, None, kind)
     }
 
     /// As [`Self::namespaced`], for a kind that is known only at run time.
-    #[must_use]
     pub fn namespaced_with(client: Client, namespace: &str, kind: &K::DynamicType) -> Self
     where
         K: Resource<Scope = DynamicResourceScope>,
@@ -256,7 +245,6 @@ impl<K: Clone + DeserializeOwned> Api<K> {
         self.decoder.list(&send(&self.client, request).await?)
     }
 
-    /// Creates an object.
     pub async fn create(&self, params: &PostParams, object: &K) -> kube::Result<K>
     where
         K: Serialize,

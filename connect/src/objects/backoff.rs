@@ -46,13 +46,11 @@ impl Backoff {
 }
 
 /// Whether an error with this status code, or without one, means that the server is unavailable.
-#[must_use]
 pub fn is_unavailable(code: Option<u16>) -> bool {
     code.is_none_or(|code| code == 429 || code >= 500)
 }
 
 /// The pause that the server asks for with this error; zero if it asks for none.
-#[must_use]
 pub fn retry_after(error: &Error) -> Duration {
     let details = watch_status(error).and_then(|status| status.details.as_ref());
     let seconds = details.map_or(0, |details| details.retry_after_seconds);
@@ -60,7 +58,6 @@ pub fn retry_after(error: &Error) -> Duration {
 }
 
 /// The status with which the server has rejected or ended a list or a watch.
-#[must_use]
 pub fn watch_status(error: &Error) -> Option<&Status> {
     match error {
         Error::InitialListFailed(kube::Error::Api(status))

@@ -61,13 +61,11 @@ impl<T> Reflector<T> {
     }
 
     /// Whether a list has been completed.
-    #[must_use]
     pub const fn is_synced(&self) -> bool {
         self.is_synced
     }
 
     /// An object. The namespace of a cluster-scoped one is empty.
-    #[must_use]
     pub fn get(&self, namespace: &str, name: &str) -> Option<&T> {
         self.objects.get(&(namespace.to_owned(), name.to_owned()))
     }

@@ -63,23 +63,16 @@ pub(super) fn decode_any_size<T>(
 }
 
 /// Decodes JSON, after a repair if necessary.
-///
-/// # Errors
-/// As for [`decode_with`].
 pub fn decode<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
     decode_with(json, |json| serde_json::from_str(json))
 }
 
 /// Converts a value to a type, after a repair if necessary.
-///
-/// # Errors
-/// As for [`decode_with`].
 pub fn decode_value<T: DeserializeOwned>(value: &Value) -> serde_json::Result<T> {
     T::deserialize(value).or_else(|error| decode(&value.to_string()).map_err(|_| error))
 }
 
 /// Whether a time may stand for one that is later than jiff can hold.
-#[must_use]
 pub fn is_repaired_time(time: Timestamp) -> bool {
     time.as_second() == Timestamp::MAX.as_second()
 }

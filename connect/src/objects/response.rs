@@ -31,9 +31,6 @@ pub async fn request_text(client: &Client, request: Request<Vec<u8>>) -> kube::R
 }
 
 /// As [`request_text`], with the headers of the response.
-///
-/// # Errors
-/// As for [`request_text`].
 pub async fn request_response(client: &Client, request: Request<Vec<u8>>) -> kube::Result<Response<String>> {
     let (head, body) = successful(client, request.map(Body::from)).await?.into_parts();
     let json = text(body).await?;

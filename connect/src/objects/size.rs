@@ -41,9 +41,6 @@ pub enum Excess {
 }
 
 /// Checks the JSON of one object against the limits. White space does not count.
-///
-/// # Errors
-/// [`Excess`].
 pub fn check_size(json: &str) -> Result<(), Excess> {
     if json.len() <= ALWAYS_WITHIN_BYTES {
         return Ok(());

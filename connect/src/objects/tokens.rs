@@ -1,7 +1,6 @@
 //! Takes JSON apart without decoding it. `serde_json::value::RawValue` cannot do that for odd objects: it rejects one key of a map.
 
 /// The JSON of each item of a Kubernetes list. The caller must have checked that the list is valid JSON.
-#[must_use]
 pub fn items(list: &str) -> Vec<&str> {
     parts(member(list, "items").unwrap_or_default()).collect()
 }

@@ -27,7 +27,6 @@ const MAX_FIELD_DEPTH: usize = 12;
 const MAX_REPORTED: usize = 4096;
 
 /// Whether this is the metadata of a placeholder for an object that cannot be decoded.
-#[must_use]
 pub fn is_placeholder(metadata: &ObjectMeta) -> bool {
     metadata.resource_version.as_deref() == Some(PLACEHOLDER_VERSION)
 }
@@ -39,7 +38,6 @@ pub struct Unreadable {
     pub kind: String,
     /// Its namespace; empty if it has none.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// What is wrong with it.
     pub cause: String,
@@ -63,7 +61,6 @@ impl From<Unreadable> for kube::Error {
 
 impl Unreadable {
     /// Describes the object with this JSON, whose decoding has failed with `error`.
-    #[must_use]
     pub fn new(kind: &str, json: &str, error: &serde_json::Error) -> Self {
         let metadata = Members(json).below("metadata");
         Self {
@@ -124,7 +121,6 @@ impl Unreadable {
     }
 
     /// Whether this process has not asked about this object and cause before. Lists are repeated, and a report should not be.
-    #[must_use]
     pub fn is_new(&self) -> bool {
         static REPORTED: Mutex<BTreeSet<Unreadable>> = Mutex::new(BTreeSet::new());
         let mut reported = crate::lock(&REPORTED);
@@ -138,7 +134,6 @@ impl Unreadable {
     ///
     /// A placeholder has what is readable of the object's metadata, and of a pod's node and phase. So a pod stays on its node, and
     /// a node is not ready. A PDB or a hook selects all pods of its namespace.
-    #[must_use]
     pub fn placeholder(&self, json: &str) -> Option<String> {
         if self.name.is_empty() || WITHOUT_PLACEHOLDER.contains(&self.kind.as_str()) {
             return None;

@@ -25,7 +25,6 @@ pub struct Subject {
 /// A certificate with its key, both in PEM.
 #[derive(Clone)]
 pub struct Issued {
-    /// The certificate.
     pub certificate: String,
     /// Its private key.
     pub key: String,

@@ -56,9 +56,6 @@ impl ServerVerifier {
     }
 
     /// The TLS settings of a client with this verifier, which presents `identity` on request.
-    ///
-    /// # Errors
-    /// [`Error::Tls`].
     pub fn client_config(
         self: Arc<Self>,
         identity: Option<Arc<CertifiedKey>>,

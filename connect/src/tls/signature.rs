@@ -10,7 +10,6 @@ use x509_parser::prelude::X509Certificate;
 use super::{PROVIDER, Rejected, parse};
 
 /// The schemes that can be verified.
-#[must_use]
 pub fn schemes() -> Vec<SignatureScheme> {
     PROVIDER.signature_verification_algorithms.supported_schemes()
 }
@@ -34,9 +33,6 @@ pub fn verify_tls12(
 }
 
 /// Verifies the signature of a TLS 1.3 handshake.
-///
-/// # Errors
-/// As for [`verify_tls12`].
 pub fn verify_tls13(
     message: &[u8],
     leaf: &[u8],

@@ -221,10 +221,6 @@ impl Config {
     }
 
     /// As [`Self::from_process`], from explicit arguments. The first argument is the program's name.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::from_process`].
     pub fn from_arguments(
         arguments: Vec<OsString>,
         environment: impl Fn(&str) -> Option<OsString>,

@@ -40,7 +40,6 @@ impl Health {
     /// essential kind has failed for `grace`. [`Stores::not_serving`] says which outages of the API servers are exempt.
     ///
     /// The process is alive as long as the Tokio runtime `controllers` still runs new tasks.
-    #[must_use]
     pub fn new(
         stores: Stores,
         metrics: Metrics,

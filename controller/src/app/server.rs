@@ -65,10 +65,6 @@ pub enum Error {
 }
 
 /// Initializes logging, once per process.
-///
-/// # Errors
-///
-/// [`Error::LogLevel`].
 pub fn init_logging(config: &LogConfig) -> Result<(), Error> {
     use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
     let filter = EnvFilter::try_new(&config.level).map_err(Error::LogLevel)?;
@@ -86,10 +82,6 @@ pub fn init_logging(config: &LogConfig) -> Result<(), Error> {
 
 /// Runs the process until SIGTERM, SIGINT or an error. `secure_port` and `election` are the runtimes for the HTTPS port and for
 /// the leader election.
-///
-/// # Errors
-///
-/// [`Error`].
 pub async fn run(config: Config, secure_port: &Handle, election: &Handle) -> Result<(), Error> {
     let shutdown = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
@@ -120,10 +112,6 @@ fn initial_fence(config: &Config) -> LeaseFence {
 }
 
 /// As [`run`], but on the given `machine`, and stopped by `shutdown` instead of a signal.
-///
-/// # Errors
-///
-/// As [`run`].
 pub async fn run_until(
     config: Config,
     machine: &dyn Machine,

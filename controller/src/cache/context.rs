@@ -23,11 +23,9 @@ pub(crate) struct Context {
     pub stores: Stores,
     /// The clients of kube-apiserver and drydock-apiserver.
     pub clients: Clients,
-    /// The recorder of Events.
     pub events: EventRecorder,
     /// The log of what happens to pods.
     pub log: ActionLog,
-    /// The metrics.
     pub metrics: Metrics,
     /// Which labels eviction requests copy from their pods.
     pub labels: RequestLabels,

@@ -40,7 +40,6 @@ fn awaits_first_list(watch: &dyn Watch) -> bool {
 impl Stores {
     /// Whether an owner of the pod is of a kind whose first list is still in progress. After startup, this happens when the CRD
     /// of Argo Rollouts is installed; the process stays ready meanwhile.
-    #[must_use]
     pub fn awaits_list_of_owner(&self, pod: &Pod) -> bool {
         let watches = lock(&self.registered);
         let watch_of = |key: &Key| {
@@ -58,7 +57,6 @@ impl Stores {
     }
 
     /// Whether the watch of an owner kind lags, so that [`Self::fetch_owners`] may find an owner that the cache lacks.
-    #[must_use]
     pub fn may_lack_owners(&self) -> bool {
         lock(&self.registered)
             .iter()

@@ -21,7 +21,6 @@ impl Stores {
     }
 
     /// A sample that represents all nodes except `node`, as far as the criteria can tell nodes apart.
-    #[must_use]
     pub fn other_nodes<'a>(&self, mut criteria: NodeCriteria<'a>, node: &'a str) -> Vec<Arc<Node>> {
         criteria.names.insert(node);
         let mut nodes = self.sample_nodes(&criteria);
@@ -112,7 +111,6 @@ impl Stores {
     }
 
     /// The pods that a term of the pod's affinity or anti-affinity may select.
-    #[must_use]
     pub fn candidates_of_term(&self, term: &PodAffinityTerm, pod: &Pod) -> Vec<Arc<Pod>> {
         let Some(selector) = &term.label_selector else {
             return Vec::new();

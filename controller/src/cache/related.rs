@@ -175,7 +175,6 @@ impl Indexed for EvictionHook {
 
 impl Stores {
     /// The pod's request, which is named after its UID.
-    #[must_use]
     pub fn request_of(&self, pod: &Pod) -> Option<Arc<EvictionRequest>> {
         self.requests.get(pod.namespace(), pod.uid())
     }
@@ -202,13 +201,10 @@ impl Stores {
     }
 
     /// The pod's request, unless it is finished.
-    #[must_use]
     pub fn open_request_of(&self, pod: &Pod) -> Option<Arc<EvictionRequest>> {
         self.request_of(pod).filter(|request| !request.is_finished())
     }
 
-    /// The pod that the request is for.
-    #[must_use]
     pub fn pod_of_request(&self, request: &EvictionRequest) -> Option<Arc<Pod>> {
         let target = request.spec.target.pod.as_ref()?;
         let pod = self
@@ -218,50 +214,41 @@ impl Stores {
     }
 
     /// The node that the pod is bound to.
-    #[must_use]
     pub fn node_of(&self, pod: &Pod) -> Option<Arc<Node>> {
         self.nodes.get("", pod.spec.node_name.as_ref()?)
     }
 
     /// The nodes that are not ready, are cordoned, or have any other sign of a drain.
-    #[must_use]
     pub fn nodes_out_of_service(&self) -> Vec<Arc<Node>> {
         self.nodes.find("", &[OUT_OF_SERVICE])
     }
 
     /// Whether a node has this address. The caller must first convert an IPv4-mapped IPv6 address to IPv4.
-    #[must_use]
     pub fn is_node_address(&self, address: IpAddr) -> bool {
         self.nodes.count("", &[Term::Address(address)]) > 0
     }
 
     /// Whether any pod in the cluster is labeled as drydock-controller, and is neither terminating nor finished.
-    #[must_use]
     pub fn has_controller(&self) -> bool {
         self.pods.count("", &[Term::Everywhere(CONTROLLER)]) > 0
     }
 
     /// The PDBs that are named `drydock-controller`, in any namespace.
-    #[must_use]
     pub fn controller_budgets(&self) -> Vec<Arc<PodDisruptionBudget>> {
         self.budgets.find("", &[Term::Everywhere(CONTROLLER)])
     }
 
     /// The pods that the scheduler has found no node for, or that a scheduling gate blocks.
-    #[must_use]
     pub fn unschedulable_pods(&self) -> Vec<Arc<Pod>> {
         self.pods.find("", &[UNSCHEDULABLE])
     }
 
-    /// The pods of a node.
-    #[must_use]
     pub fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
         self.pods.find("", &[Term::Node(node)])
     }
 
     /// The pods whose controlling owner has one of these UIDs. A pod that Drydock has detached from its ReplicaSet, so that a
     /// replacement starts early, still counts for that ReplicaSet.
-    #[must_use]
     pub fn pods_of_owners<'a>(
         &self,
         namespace: &str,
@@ -272,7 +259,6 @@ impl Stores {
     }
 
     /// The other pods of the pod's controller.
-    #[must_use]
     pub fn siblings(&self, pod: &Pod) -> Vec<Arc<Pod>> {
         let owner = controller_of(&pod.metadata);
         let mut pods = self.pods_of_owners(pod.namespace(), owner.iter().map(|owner| owner.uid.as_str()));
@@ -282,7 +268,6 @@ impl Stores {
 
     /// A superset of the pods that the selector selects. Only one `matchLabels` entry or `In` expression is applied: the one that
     /// matches the fewest pods. If the selector has neither, returns all pods of the namespace.
-    #[must_use]
     pub fn candidates(&self, namespace: &str, selector: Option<&LabelSelector>) -> Vec<Arc<Pod>> {
         match requirements(selector).min_by_key(|terms| self.pods.count(namespace, terms)) {
             Some(terms) => self.pods.find(namespace, &terms),
@@ -291,7 +276,6 @@ impl Stores {
     }
 
     /// The pods that the PDB selects.
-    #[must_use]
     pub fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
         let (Some(namespace), Some(selector)) =
             (&budget.metadata.namespace, self.selectors.of_budget(budget))
@@ -307,7 +291,6 @@ impl Stores {
     }
 
     /// The pods that claim to run a Job of the hook: a Job controls them, and their `NAME_LABEL` names the hook.
-    #[must_use]
     pub fn job_pods(&self, hook: &EvictionHook) -> Vec<Arc<Pod>> {
         let mut pods = self.pods.find(
             hooks::namespace(hook),
@@ -318,7 +301,6 @@ impl Stores {
     }
 
     /// The PDBs that select the pod, sorted by name, each with its count of healthy pods corrected by [`Self::budget_for`].
-    #[must_use]
     pub fn budgets_of(&self, pod: &Pod) -> Vec<Arc<PodDisruptionBudget>> {
         let budgets = self.budgets_of_any(pod.namespace(), &[pod]);
         budgets
@@ -334,7 +316,6 @@ impl Stores {
     /// A PDB's status lags, and still counts a pod that has just failed a probe. Without the correction, the PDB would seem to
     /// have enough healthy pods besides that pod, and so to allow the pod's eviction:
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>
-    #[must_use]
     pub fn budget_for(
         budget: &Arc<PodDisruptionBudget>,
         pod: &Pod,
@@ -363,7 +344,6 @@ impl Stores {
     }
 
     /// How many pods of a PDB are healthy, counted from the cached pods rather than read from the PDB's status.
-    #[must_use]
     pub fn healthy_pods(&self, budget: &PodDisruptionBudget) -> i32 {
         let (Some(namespace), Some(selector)) =
             (&budget.metadata.namespace, self.selectors.of_budget(budget))
@@ -385,7 +365,6 @@ impl Stores {
     }
 
     /// The PDBs that select any of these pods of one namespace, sorted by name.
-    #[must_use]
     pub fn budgets_of_any(&self, namespace: &str, pods: &[&Pod]) -> Vec<Arc<PodDisruptionBudget>> {
         if self.budgets.len_in(namespace) == 0 {
             return Vec::new();
@@ -399,7 +378,6 @@ impl Stores {
     /// The hooks that may apply to a pod, given one or more versions of it (`states`). These are the hooks whose selector may
     /// match any version's labels, the hook that the pod's `NAME_LABEL` names, and the hooks with a slot that names the pod or
     /// the pod's controller.
-    #[must_use]
     pub fn hooks_concerning(&self, states: &[&Pod]) -> Vec<Arc<EvictionHook>> {
         let Some(pod) = states.last().filter(|pod| self.hooks.len_in(pod.namespace()) > 0) else {
             return Vec::new();
@@ -426,13 +404,11 @@ impl Stores {
     }
 
     /// The hooks in which the pod has a slot.
-    #[must_use]
     pub fn hooks_with_slot_for(&self, pod: &Pod) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(pod.namespace(), &[Term::Pod(pod.uid())])
     }
 
     /// The hooks of a namespace that have `spec.group.last`, and so affect the order of evictions.
-    #[must_use]
     pub fn ranking_hooks(&self, namespace: &str) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(namespace, &[RANKING_HOOK])
     }

@@ -47,10 +47,6 @@ impl Selectors {
     }
 
     /// The hook's compiled pod selectors.
-    ///
-    /// # Errors
-    ///
-    /// As [`Selection::of`].
     pub fn of_hook(&self, hook: &EvictionHook) -> Result<Arc<Selection>, InvalidHook> {
         self.hooks
             .get(&hook.metadata, || Selection::of(hook).map(Arc::new))
@@ -63,14 +59,12 @@ impl Selectors {
     }
 
     /// The PDB's compiled selector. `None` if the selector is missing or invalid, in which case the PDB selects no pod.
-    #[must_use]
     pub fn of_budget(&self, budget: &PodDisruptionBudget) -> Option<Arc<Selector>> {
         self.budgets
             .get(&budget.metadata, || selector_of(budget).map(Arc::new))
     }
 
     /// Whether the PDB selects this pod. The caller must compare the namespaces.
-    #[must_use]
     pub fn budget_selects(&self, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         let label = |key: &str| pod.labels().get(key).map(String::as_str);
         self.of_budget(budget)

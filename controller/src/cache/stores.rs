@@ -137,19 +137,14 @@ macro_rules! watched_kinds {
 }
 
 watched_kinds! {
-    /// Eviction requests.
     requests: EvictionRequest, drydock, Essential, request::trim;
-    /// Node maintenances.
     maintenances: NodeMaintenance, drydock, Essential, drop_bookkeeping;
     /// Eviction interceptors: the rules that register interceptors.
     interceptors: EvictionInterceptor, drydock, Essential, drop_bookkeeping;
     /// EvictionHooks. They are optional, because during an upgrade the RBAC roles or the server may not know the kind yet.
     hooks: EvictionHook, drydock, Optional, trim_hook;
-    /// Pods.
     pods: Pod, host, Essential, keep;
-    /// Nodes.
     nodes: Node, host, Essential, trim_node;
-    /// Namespaces.
     namespaces: Namespace, host, Essential, trim_namespace;
     /// PDBs. They are optional, because the controller uses them to predict when an eviction may succeed, and the eviction API
     /// enforces them anyway.
@@ -176,7 +171,6 @@ async fn host<K: Cached>(informer: Informer<K>, clients: Clients, cancel: Cancel
 
 impl Stores {
     /// The node agent (drydock-node-agent) on the node with this name, if the agent's pod is ready.
-    #[must_use]
     pub fn agent(&self, node: &str) -> Option<Agent> {
         Agent::of(&*self.nodes.get("", node)?, |namespace, name| {
             self.pods.get(namespace, name).is_some_and(|pod| pod.is_ready())
@@ -185,19 +179,16 @@ impl Stores {
 
     /// Whether the pod has been ready for the `minReadySeconds` of its ReplicaSet or StatefulSet, and is not terminating. For
     /// other pods, and with `--surge=off`, `minReadySeconds` counts as 0.
-    #[must_use]
     pub fn is_available(&self, pod: &Pod, now: jiff::Timestamp) -> bool {
         self.min_ready.is_available(pod, now)
     }
 
     /// The resource name of every watched kind, such as `pods`.
-    #[must_use]
     pub fn kinds(&self) -> BTreeSet<String> {
         BTreeSet::from_iter(self.collect(|watch, _| Some(watch.resource().into_owned())))
     }
 
     /// The kinds whose initial list is still awaited. An optional kind is left out once its list is unlikely to succeed.
-    #[must_use]
     pub fn unsynced(&self) -> Vec<String> {
         let outage_end = self
             .pods
@@ -212,14 +203,12 @@ impl Stores {
     }
 
     /// The kinds whose watch fails or whose list makes no progress, each with its failure.
-    #[must_use]
     pub fn failing_watches(&self) -> Vec<(String, WatchFailure)> {
         self.collect(|watch, _| Some((watch.resource().into_owned(), watch.state().stall()?)))
     }
 
     /// Whether the caches have caught up with their servers. The cache of an optional kind counts as behind only during a list
     /// that has neither failed nor stalled.
-    #[must_use]
     pub fn is_current(&self) -> bool {
         let is_behind = |watch: &dyn Watch, importance| match importance {
             WatchImportance::Essential => !watch.is_listed() || !watch.state().is_current(),
@@ -242,7 +231,6 @@ impl Stores {
 
     /// For how long kube-apiserver is known to have been up: since its first response or admission review after an outage. Zero
     /// during an outage. `Duration::MAX` if the watch of pods or the watch of nodes has never seen an outage.
-    #[must_use]
     pub fn host_uptime(&self) -> Duration {
         let (pods, nodes) = (self.pods.state(), self.nodes.state());
         pods.answered_for()
@@ -267,7 +255,6 @@ impl Stores {
     ///
     /// `is_server_down` says that drydock-apiserver is down for all replicas. Failing watches of that server's kinds are then
     /// ignored.
-    #[must_use]
     pub fn not_serving(&self, grace: Duration, is_server_down: bool) -> Vec<Unfit> {
         let drydock_kinds = [
             self.requests.resource(),
@@ -293,7 +280,6 @@ impl Stores {
     }
 
     /// Why the caches are not fit to act on, as a message; `None` if they are. `grace` is how long an essential watch may fail.
-    #[must_use]
     pub fn not_ready(&self, grace: Duration) -> Option<String> {
         let reasons = self.why_unfit(grace, |watch| watch.state().failure());
         (!reasons.is_empty()).then(|| {
@@ -357,7 +343,6 @@ impl Stores {
 
     /// Why the cached PDBs may be missing or outdated: their initial list is not complete, or their watch has failed for
     /// `READY_GRACE`.
-    #[must_use]
     pub fn unwatched_budgets(&self) -> Option<String> {
         self.budgets.unavailable()
     }
@@ -367,7 +352,6 @@ impl Stores {
     /// Once listed, the cached PDBs stay usable until their watch has made no progress for `STALE_BUDGETS_TIMEOUT` while
     /// kube-apiserver was up. Stale PDBs are better than none. Without PDBs, a Deployment's surge cannot proceed, and a hook
     /// takes its pod out of service unchecked: kube-apiserver enforces PDBs only at the eviction.
-    #[must_use]
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
             let stall = self.stall_of(&self.budgets);

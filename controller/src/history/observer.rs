@@ -163,7 +163,6 @@ pub(super) struct Observer {
     seen: Mutex<ObserverState>,
 }
 
-/// The pod of a request.
 fn target_of(stores: &Stores, request: &EvictionRequest) -> Option<Arc<Pod>> {
     let name = &request.spec.target.pod.as_ref()?.name;
     let pod = stores.pods.get(request.metadata.namespace.as_ref()?, name);

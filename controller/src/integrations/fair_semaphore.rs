@@ -36,7 +36,6 @@ pub(super) struct FairPermit<'a> {
 
 impl FairSemaphore {
     /// Creates a pool of `capacity` permits.
-    #[must_use]
     pub(super) fn new(capacity: usize) -> Self {
         Self {
             capacity,

@@ -43,7 +43,6 @@ impl From<Duration> for ReadyGrace {
 
 impl ReadyGrace {
     /// The current grace period.
-    #[must_use]
     pub fn get(&self) -> Duration {
         *lock(&self.length)
     }
@@ -57,7 +56,6 @@ impl ReadyGrace {
     ///
     /// Failing watches of Drydock's kinds then do not make this replica unready. No other replica could serve better, and a drain
     /// that begins when drydock-apiserver returns must find a replica behind the webhook's Service.
-    #[must_use]
     pub fn is_server_down(&self) -> bool {
         self.is_server_down.load(Ordering::Relaxed)
     }
@@ -107,7 +105,6 @@ impl std::fmt::Debug for SecurePort {
 
 impl SecurePort {
     /// A port without routes.
-    #[must_use]
     pub fn new(clients: Clients, access: SecurePortAuthorizer) -> Self {
         Self {
             clients,
@@ -135,13 +132,11 @@ impl SecurePort {
     }
 
     /// Whether any route is an admission webhook, which kube-apiserver calls.
-    #[must_use]
     pub fn has_webhook(&self) -> bool {
         !self.webhooks.is_empty()
     }
 
     /// Who responds to a request for this path.
-    #[must_use]
     pub fn dispatch(&self, path: &str) -> Dispatch<'_> {
         let route = match self.webhooks.iter().find(|(_, paths)| paths.accepts(path)) {
             Some((route, _)) => *route,
@@ -153,7 +148,6 @@ impl SecurePort {
     }
 
     /// The handler of this route, if there is one.
-    #[must_use]
     pub fn route(&self, path: &str) -> Option<&Handler> {
         self.routes.get(path)
     }

@@ -54,7 +54,6 @@ pub(crate) type AccessDenial = (StatusCode, String);
 impl SecurePortAuthorizer {
     /// Creates an authorizer that sends its reviews through `host`, the client of kube-apiserver. The method `check` allows
     /// `open_paths` without a review.
-    #[must_use]
     pub fn new(host: Client, open_paths: Vec<String>, clock: Arc<dyn Clock>) -> Self {
         let reviews = TokenBucket::new(RATE, BURST, clock.now());
         Self {

@@ -63,7 +63,6 @@ pub enum Error {
 
 impl Error {
     /// The `Status` of the error, if the API responded with one.
-    #[must_use]
     pub fn status(&self) -> Option<&Status> {
         match self {
             Self::Status(status) => Some(status),
@@ -72,13 +71,11 @@ impl Error {
     }
 
     /// Whether the response is 409, as when a concurrent write came first, or the object to create exists already.
-    #[must_use]
     pub fn is_conflict(&self) -> bool {
         self.status().is_some_and(|status| status.code == 409)
     }
 
     /// Whether a server-side apply conflicts with a field that another manager owns.
-    #[must_use]
     pub fn is_field_conflict(&self) -> bool {
         let details = self.status().and_then(|status| status.details.as_ref());
         self.is_conflict()
@@ -89,20 +86,17 @@ impl Error {
     }
 
     /// Whether the response is 403: the controller lacks a permission, or admission has denied the call.
-    #[must_use]
     pub fn is_forbidden(&self) -> bool {
         self.status().is_some_and(|status| status.code == 403)
     }
 
     /// Whether the API rejected the content of the object.
-    #[must_use]
     pub fn is_invalid(&self) -> bool {
         self.status().is_some_and(|status| status.code == 422)
     }
 
     /// Whether the object does not exist. A 404 that names no object does not count. Such a 404 means that the API is not served
     /// at the moment, such as while the `APIService` is being registered again.
-    #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.status().is_some_and(|status| {
             let details = status.details.as_ref();
@@ -111,20 +105,17 @@ impl Error {
     }
 
     /// Whether an admission webhook has denied the call. The webhook chooses the code, which then says nothing about the object.
-    #[must_use]
     pub fn is_webhook_denial(&self) -> bool {
         self.status()
             .is_some_and(|status| status.message.starts_with("admission webhook \""))
     }
 
     /// Whether a write failed only because its object has changed or is gone, which a watch will report.
-    #[must_use]
     pub fn is_outdated(&self) -> bool {
         (self.is_conflict() || self.is_not_found()) && !self.is_webhook_denial()
     }
 
     /// The source of the error, for the log.
-    #[must_use]
     pub fn cause(&self) -> Option<String> {
         std::error::Error::source(self).map(ToString::to_string)
     }
@@ -328,7 +319,6 @@ impl StatusPatch {
     }
 
     /// The patch that writes one top-level field of the status.
-    #[must_use]
     pub fn of_member(resource_version: Option<&str>, name: &str, value: &impl Serialize) -> Self {
         let value = to_raw_value(value).ok();
         Self::new(resource_version, BTreeMap::from([(name.to_owned(), value)]))
@@ -339,7 +329,6 @@ impl StatusPatch {
 ///
 /// Each top-level field that has changed is sent in full. A field that `after` lacks is removed only if it is in the top two
 /// levels of the status, or inside a list, which a merge patch replaces as a whole.
-#[must_use]
 pub fn status_patch<S: Serialize>(
     resource_version: Option<&str>,
     before: Option<&S>,

@@ -58,7 +58,6 @@ pub enum Error {
 pub struct Connections {
     /// For the calls of controllers. If leader election is on, their writes are sent only while this replica holds the Lease.
     pub calls: Clients,
-    /// For watches.
     pub watches: Clients,
     /// For calls that any replica may make, leader or not, such as the creation of Events.
     pub unfenced: Clients,

@@ -53,7 +53,6 @@ const CONCURRENT_WRITES: usize = 8;
 /// The deadline of one write.
 const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The type of an Event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum EventType {
     /// Information.

@@ -24,7 +24,6 @@ pub struct LeaseFence {
 
 impl LeaseFence {
     /// A fence that is always open, for a process without an election.
-    #[must_use]
     pub fn open() -> Self {
         Self {
             until: watch::Sender::new(None),
@@ -33,7 +32,6 @@ impl LeaseFence {
     }
 
     /// A fence that is closed until the Lease is acquired.
-    #[must_use]
     pub fn closed() -> Self {
         let fence = Self::open();
         fence.close();
@@ -53,7 +51,6 @@ impl LeaseFence {
     }
 
     /// Whether writes may be sent now.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.until.borrow().is_none_or(|until| Instant::now() < until)
     }
@@ -85,7 +82,6 @@ impl LeaseFence {
     ///
     /// A follower reads the Lease about once per retry period, so the result can be about that long even while the leader is
     /// healthy.
-    #[must_use]
     pub fn leaderless_for(&self) -> Duration {
         let (own, other) = (*self.until.borrow(), *lock(&self.other_leader));
         own.map_or(Duration::ZERO, |own| own.max(other.unwrap_or(own)).elapsed())

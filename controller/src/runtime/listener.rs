@@ -122,10 +122,6 @@ pub struct Listener {
 impl Listener {
     /// Binds the address and logs the bound address as `listening`. Without certificate files it creates a
     /// self-signed certificate.
-    ///
-    /// # Errors
-    ///
-    /// [`ListenerError`].
     pub async fn bind(address: SocketAddr, files: &TlsFiles) -> Result<Self, ListenerError> {
         let tls = Tls::load(address, files).await?;
         let listen = |source| ListenerError::Listen { address, source };
@@ -255,7 +251,6 @@ async fn serve_connection(
     Ok(tokio::time::timeout(GOAWAY_GRACE, connection).await??)
 }
 
-/// The common name of a certificate.
 fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     use x509_parser::prelude::FromDer as _;
     let (_, parsed) = x509_parser::certificate::X509Certificate::from_der(certificate).ok()?;

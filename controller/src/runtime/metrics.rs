@@ -61,7 +61,6 @@ pub struct LabeledCounter<const N: usize> {
 
 impl<const N: usize> LabeledCounter<N> {
     /// Declares a counter. Its exposed name is `name` with the suffix `_total`.
-    #[must_use]
     pub const fn new(name: &'static str, help: &'static str, labels: [&'static str; N]) -> Self {
         Self { name, help, labels }
     }
@@ -82,7 +81,6 @@ pub struct Counts {
 
 impl Counts {
     /// A gauge without samples.
-    #[must_use]
     pub const fn new(name: &'static str, label: &'static str, help: &'static str) -> Self {
         Self {
             name,
@@ -292,14 +290,12 @@ impl Collector for UnfinishedWork {
 
 impl Metrics {
     /// The metrics of one controller. The first call registers them.
-    #[expect(clippy::must_use_candidate, reason = "a call also registers")]
     pub fn of<M: MetricSet>(&self) -> Arc<M> {
         let new = || Arc::new(M::new(&mut lock(&self.registry)));
         Arc::clone(lock(&self.sets).get_or_insert_with(new))
     }
 
     /// The counter's series with these label values. The first call creates the series at 0.
-    #[expect(clippy::must_use_candidate, reason = "a call also creates the series")]
     pub fn counter<const N: usize>(&self, counter: &LabeledCounter<N>, values: [&'static str; N]) -> Counter {
         let LabeledCounter { name, help, labels } = *counter;
         let new = || registered(&mut lock(&self.registry), name, help, CounterFamily::default());
@@ -315,7 +311,6 @@ impl Metrics {
     }
 
     /// The metrics of one work queue.
-    #[must_use]
     pub fn queue(&self, name: &'static str) -> QueueMetrics {
         QueueMetrics::new(&self.queues, name)
     }
@@ -357,7 +352,6 @@ impl Metrics {
     }
 
     /// All metrics, as `OpenMetrics` text.
-    #[must_use]
     pub fn render(&self) -> String {
         let mut text = String::new();
         // Writing to a String does not fail.

@@ -24,7 +24,6 @@ pub struct ServerClock {
 
 impl ServerClock {
     /// A clock that shows the local time until the server's is learned.
-    #[must_use]
     pub fn new(local: Arc<dyn Clock>) -> Self {
         Self {
             local,
@@ -33,13 +32,11 @@ impl ServerClock {
     }
 
     /// The local time, for [`Self::learn`].
-    #[must_use]
     pub fn local(&self) -> Timestamp {
         self.local.now()
     }
 
     /// The server's time minus the local time.
-    #[must_use]
     pub fn offset(&self) -> SignedDuration {
         SignedDuration::from_micros(self.offset.load(Ordering::Relaxed))
     }

@@ -14,7 +14,6 @@ pub struct StoreId(Mutex<Option<String>>);
 
 impl StoreId {
     /// The identity; `None` until a server has published one.
-    #[must_use]
     pub fn get(&self) -> Option<String> {
         lock(&self.0).clone()
     }

@@ -51,7 +51,6 @@ pub enum Outcome {
 
 impl Outcome {
     /// [`Self::Batch`], with a delay in proportion to the number of objects that were visited.
-    #[must_use]
     pub fn batch(next: Option<Timestamp>, per_object: Duration, objects: usize) -> Self {
         Self::Batch(
             next,

@@ -44,27 +44,23 @@ impl DoNotDisruptRecord {
 
 /// The `NodePool` of a node that Karpenter has added. Karpenter can grow such a pool for a pod that fits nowhere. No comparable
 /// label shows that Cluster Autoscaler manages a node.
-#[must_use]
 pub fn node_pool(node: &Node) -> Option<&str> {
     Some(node.metadata.labels.as_ref()?.get("karpenter.sh/nodepool")?)
 }
 
 /// Parses a Go duration in one of Karpenter's fields or annotations. `None` unless it is positive, since Karpenter ignores other
 /// durations in [`DO_NOT_DISRUPT`].
-#[must_use]
 pub fn duration(value: &str) -> Option<SignedDuration> {
     let nanoseconds = parse_go_duration(value).ok()?;
     (nanoseconds > 0).then(|| SignedDuration::from_nanos(nanoseconds))
 }
 
 /// Whether Drydock set the pod's current [`DO_NOT_DISRUPT`] value.
-#[must_use]
 pub fn has_own_do_not_disrupt(pod: &ObjectMeta) -> bool {
     DoNotDisruptRecord::in_effect(pod).is_some()
 }
 
 /// The value that [`DO_NOT_DISRUPT`] would have if Drydock had not set it.
-#[must_use]
 pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
     match DoNotDisruptRecord::in_effect(pod) {
         Some(record) => record.former,
@@ -76,7 +72,6 @@ pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
 ///
 /// The result is empty if the pod has not started. It is also empty if Drydock's last value, or a value that somebody else has
 /// set, still lasts long enough.
-#[must_use]
 pub fn set_do_not_disrupt(
     pod: &ObjectMeta,
     started: Option<Timestamp>,
@@ -108,7 +103,6 @@ pub fn set_do_not_disrupt(
 
 /// The annotations for a merge patch that restores the `do-not-disrupt` value from before the surge. A value that somebody else
 /// has set since is kept.
-#[must_use]
 pub fn restore_do_not_disrupt(pod: &ObjectMeta) -> Map<String, Value> {
     if annotation(pod, RECORD_ANNOTATION).is_none() {
         return Map::new();
@@ -132,7 +126,6 @@ pub fn retry_without_do_not_disrupt(patch: &mut Value, status: u16) -> bool {
 }
 
 /// Adds annotations to a patch that has the member `metadata.annotations`.
-#[must_use]
 pub fn with_annotations(mut patch: Value, annotations: Map<String, Value>) -> Value {
     if let Some(Value::Object(all)) = patch.pointer_mut("/metadata/annotations") {
         all.extend(annotations);

@@ -28,7 +28,6 @@ impl ScaleDownProtector {
     ///
     /// The record is a JSON object with an entry for each annotation that was changed. The entry is null if the annotation did
     /// not exist before.
-    #[must_use]
     pub const fn record_key(self) -> &'static str {
         match self {
             Self::Maintenance => "nodemaintenance.coordination.k8s.io/scale-down-protection",
@@ -44,13 +43,11 @@ impl ScaleDownProtector {
     }
 
     /// Whether this protector currently protects the node.
-    #[must_use]
     pub fn protects(self, node: &Node) -> bool {
         annotation(&node.metadata, self.record_key()).is_some()
     }
 
     /// The annotations for a merge patch that begins or ends this protector's protection; empty if nothing has to change.
-    #[must_use]
     pub fn changes(self, node: &Node, is_wanted: bool) -> Map<String, Value> {
         let key = self.record_key();
         let (mut changes, record) = match (
@@ -69,7 +66,6 @@ impl ScaleDownProtector {
 }
 
 /// Whether a [`ScaleDownProtector`] reads this annotation.
-#[must_use]
 pub fn is_read(key: &str) -> bool {
     ANNOTATIONS.contains(&key)
         || [
@@ -83,7 +79,6 @@ pub fn is_read(key: &str) -> bool {
 /// protection.
 ///
 /// The patch has the node's resource version as a precondition.
-#[must_use]
 pub fn removal(node: &Node) -> Option<Value> {
     let annotations = ScaleDownProtector::Maintenance.changes(node, false);
     (!annotations.is_empty())

@@ -18,13 +18,11 @@ pub const FORMER_DELAY: &str = "evictionrequest.coordination.k8s.io/former-scale
 const LONGEST: &str = "876000h";
 
 /// Whether Drydock has raised the pod's delay.
-#[must_use]
 pub fn is_raised(pod: &ObjectMeta) -> bool {
     annotation(pod, FORMER_DELAY).is_some()
 }
 
 /// The patch that raises the delay. It fails with a conflict if the pod has changed.
-#[must_use]
 pub fn raise(pod: &ObjectMeta) -> Value {
     patch(
         pod,
@@ -35,7 +33,6 @@ pub fn raise(pod: &ObjectMeta) -> Value {
 
 /// The patch that restores the former delay. If somebody else has changed the delay meanwhile, their value is kept. The patch
 /// fails with a conflict if the pod has changed.
-#[must_use]
 pub fn restore(pod: &ObjectMeta) -> Value {
     let delay = match annotation(pod, DELAY) {
         Some(LONGEST) => annotation(pod, FORMER_DELAY).filter(|former| !former.is_empty()),

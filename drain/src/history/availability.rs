@@ -86,7 +86,6 @@ pub struct AvailabilityTracker {
 
 impl AvailabilityTracker {
     /// The current availability of a workload; all zero if it has no pods.
-    #[must_use]
     pub fn of(&self, workload: &WorkloadRef) -> WorkloadAvailability {
         let names = (&*workload.namespace, &*workload.kind, &*workload.name);
         let found = self.workloads.get(&self.hasher.hash_one(names));
@@ -94,7 +93,6 @@ impl AvailabilityTracker {
     }
 
     /// The impact of a loss that leaves the workload up, or whose pod is not tracked here.
-    #[must_use]
     pub fn without_outage(&self, workload: &WorkloadRef, now: Timestamp) -> WorkloadImpact {
         let mut own = self.of(workload);
         own.begin_change(now);

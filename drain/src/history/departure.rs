@@ -143,7 +143,6 @@ impl From<PodDeparture> for PodObservation {
 
 impl PodObservation {
     /// When the change of the pod was observed.
-    #[must_use]
     pub const fn at(&self) -> Timestamp {
         match self {
             Self::Departure(PodDeparture { at, .. }) | Self::Loss(IndirectLoss { at, .. }) => *at,
@@ -181,7 +180,6 @@ pub enum WantsReplicas {
 
 impl History {
     /// An empty history that begins at this time.
-    #[must_use]
     pub fn beginning(since: Timestamp) -> Self {
         Self {
             since,
@@ -192,7 +190,6 @@ impl History {
 
     /// Whether the history already includes this observation, because the controller replica that wrote the history saw the same
     /// pod change.
-    #[must_use]
     pub fn contains(&self, observation: &PodObservation) -> bool {
         // The time is compared too, because resource versions go back when a cluster is restored.
         observation.revision() <= self.revision

@@ -32,7 +32,6 @@ pub struct DrainedNode {
 
 impl DrainedNode {
     /// The drain of this node; `None` for a node in service. `rollout_of` looks up the NodeRollout that created a maintenance.
-    #[must_use]
     pub fn of(node: &Node, rollout_of: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let drainer = drainer_name(node)?.to_owned();
         let node_record = record(node).unwrap_or_default();

@@ -11,7 +11,6 @@ use crate::pods::services::{CountedService, LabeledPod};
 /// A pod that is ready, and neither terminating nor finished.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoint<'a> {
-    /// The pod.
     pub pod: LabeledPod<'a>,
     /// Since when it has been an endpoint.
     pub since: Timestamp,
@@ -59,13 +58,11 @@ impl EndpointTracker {
     }
 
     /// Whether the Service is tracked, and has no ready endpoint.
-    #[must_use]
     pub fn is_down(&self, namespace: &str, name: &str) -> bool {
         self.get(namespace, name).is_some_and(|one| one.ready.is_empty())
     }
 
     /// Whether the Service is tracked with this selector.
-    #[must_use]
     pub fn contains(&self, service: &CountedService) -> bool {
         self.get(&service.namespace, &service.name)
             .is_some_and(|known| known.service == *service)
@@ -113,7 +110,6 @@ impl EndpointTracker {
     }
 
     /// The Services that select the pod.
-    #[must_use]
     pub fn selecting(&self, pod: LabeledPod<'_>) -> Vec<&CountedService> {
         let groups = self.keys_of(pod).into_iter();
         let groups = groups.filter_map(|key| self.by_label.get(&key));

@@ -31,7 +31,6 @@ impl History {
 /// A Warning Event for the owners of a workload.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HarmEvent {
-    /// The workload.
     pub workload: WorkloadRef,
     /// A reference to the workload. It may lack the UID.
     pub regarding: ObjectReference,

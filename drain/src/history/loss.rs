@@ -22,7 +22,6 @@ const MAX_INDIRECT_OUTAGES: usize = 3;
 /// A workload that a drain may have affected.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AffectedWorkload {
-    /// The workload.
     pub workload: WorkloadRef,
     /// A node with a current or recent drain. The node has or recently had a pod of the workload.
     pub drained_node: Option<DrainedNode>,

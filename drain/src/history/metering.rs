@@ -10,7 +10,6 @@ use super::record::History;
 pub struct OutageIncrement {
     /// The namespace of its workload.
     pub namespace: String,
-    /// Its cause.
     pub cause: Outcome,
     /// Whether the outage itself is still to be counted.
     pub is_new: bool,

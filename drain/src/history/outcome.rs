@@ -32,13 +32,11 @@ macro_rules! outcomes {
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// The outcome's name, as the history and the report spell it.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
             }
 
             /// The values of the labels `outcome` and `cause` in the bridge's metric. Several outcomes may have the same values.
-            #[must_use]
             pub const fn labels(self) -> (&'static str, &'static str) {
                 match self { $(Self::$name => $labels,)* }
             }
@@ -97,7 +95,6 @@ outcomes! {
 
 impl Outcome {
     /// Whether the pod was lost in another way than by leaving a drained node.
-    #[must_use]
     pub const fn is_indirect(self) -> bool {
         matches!(
             self,
@@ -111,7 +108,6 @@ impl Outcome {
     }
 
     /// Whether a surge was tried, and did not succeed.
-    #[must_use]
     pub const fn is_failed_surge(self) -> bool {
         matches!(self, Self::SurgeAborted | Self::SurgeTimedOut | Self::SurgeFailed)
     }
@@ -137,7 +133,6 @@ pub enum HookResult {
 
 impl HookResult {
     /// Whether the pod left although a hook had failed, was still running, or had not begun.
-    #[must_use]
     pub fn was_not_honored(self) -> bool {
         self > Self::Completed
     }
@@ -209,7 +204,6 @@ impl PodOutcome {
     /// The outcome of a pod that leaves now under this request. `surge` is how the pod's surge ended, if the caller knows: only
     /// the controller process that ended the surge does. `is_detached` says whether a surge has taken the pod out of its
     /// ReplicaSet.
-    #[must_use]
     pub fn of(request: &EvictionRequest, surge: Option<Outcome>, is_detached: bool, now: Timestamp) -> Self {
         let is_late = deadlines::deadline(request).is_some_and(|deadline| deadline <= now);
         let cut_short = if is_late {
@@ -317,7 +311,6 @@ impl PodOutcome {
     }
 
     /// The outcome's name and its cause, as a sentence for the message of a request's `Evicted` condition.
-    #[must_use]
     pub fn sentence(&self) -> String {
         if (self.outcome, self.hook) == (Outcome::Bypassed, HookResult::Unfinished) {
             return self.with_step(

@@ -40,7 +40,6 @@ pub struct NodeDrainProgress {
 
 impl NodeDrainProgress {
     /// The state of a node before its requests are added.
-    #[must_use]
     pub fn new(drained_node: DrainedNode, node: &Node, now: Timestamp) -> Self {
         Self {
             drained_node,
@@ -54,7 +53,6 @@ impl NodeDrainProgress {
 
     /// Whether the caller must [`add`](Self::add) the node's requests. They are not needed if the node's annotation already shows
     /// that a NodeMaintenance drains it.
-    #[must_use]
     pub fn needs_requests(&self) -> bool {
         self.drained_node.maintenances.is_empty()
     }

@@ -82,7 +82,6 @@ pub struct SizeLimitCuts {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainRecord {
-    /// The node.
     pub node: String,
     /// The name of the program that drained the node.
     pub drainer: String,
@@ -159,7 +158,6 @@ pub enum WorkloadEffect {
 
 impl WorkloadEffect {
     /// Whether this effect is a harm, for which the history names the workload instead of only counting it.
-    #[must_use]
     pub fn is_harm(self) -> bool {
         self < Self::Replaced
     }
@@ -182,7 +180,6 @@ pub struct WorkloadTally {
 #[serde(rename_all = "camelCase")]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Harm {
-    /// The workload.
     #[serde(flatten)]
     pub workload: WorkloadRef,
     /// The pod whose loss caused the harm.
@@ -230,7 +227,6 @@ pub struct Harm {
 
 impl Harm {
     /// Whether the workload still has no ready pod.
-    #[must_use]
     pub fn is_ongoing(&self) -> bool {
         self.effect == WorkloadEffect::Down && self.until.is_none()
     }
@@ -242,7 +238,6 @@ impl Harm {
     }
 
     /// The cause of the harm, as a phrase.
-    #[must_use]
     pub fn cause(&self) -> String {
         let owner = self.owner.as_ref();
         let by_owner = owner.map(|owner| format!("only its owner, {owner}, can replace the pod"));
@@ -265,7 +260,6 @@ impl Harm {
     }
 
     /// Whether the pod was lost in another way than by leaving the drained node, such as by preemption.
-    #[must_use]
     pub const fn is_indirect(&self) -> bool {
         self.pod_outcome.outcome.is_indirect()
     }
@@ -300,7 +294,6 @@ impl DrainRecord {
     }
 
     /// When the drain or the last of its harms ended; `now` while a workload is still down.
-    #[must_use]
     pub fn active_until(&self, now: Timestamp) -> Timestamp {
         let harms = self.harms.iter().filter(|harm| !harm.is_unconfirmed);
         let ends = harms.map(|harm| harm.active_until(now));

@@ -23,7 +23,6 @@ pub struct DrainerStop {
 
 impl DrainerStop {
     /// The reason of the Event that reports the stop.
-    #[must_use]
     pub const fn reason(&self) -> &'static str {
         match self.held_seconds {
             None => "DrainerStopped",
@@ -32,7 +31,6 @@ impl DrainerStop {
     }
 
     /// What has happened, and what the user can do. `is_drained` says that the node has been emptied since.
-    #[must_use]
     pub fn message(&self, node: &str, drainer: &str, is_drained: bool) -> String {
         let after = times::seconds(self.seconds);
         let state = if is_drained {

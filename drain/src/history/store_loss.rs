@@ -41,7 +41,6 @@ pub struct StoreLoss {
 
 impl StoreLoss {
     /// What has happened, as sentences.
-    #[must_use]
     pub fn message(&self) -> String {
         let at = self.at.strftime("%b %d %H:%M UTC");
         let loss = format!(
@@ -89,14 +88,12 @@ impl HookInventory {
     }
 
     /// Whether another comparison is due: since the last one, the server has been unavailable, or has got another `store`.
-    #[must_use]
     pub fn is_comparison_due(&self, store: Option<&str>) -> bool {
         self.was_unavailable || self.store.as_deref() != store
     }
 
     /// Whether this inventory should be stored soon, in place of the one `before` a comparison. The names are urgent only with a
     /// store's identity: they then show a loss that no controller has survived.
-    #[must_use]
     pub fn must_replace(&self, before: &Self) -> bool {
         before.is_comparison_due(self.store.as_deref())
             || self.loss != before.loss

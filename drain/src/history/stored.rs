@@ -52,10 +52,6 @@ pub enum UnreadableHistory {
 
 impl History {
     /// Reads the data of the `ConfigMap`.
-    ///
-    /// # Errors
-    ///
-    /// [`UnreadableHistory`].
     pub fn from_data(data: Option<&BTreeMap<String, String>>) -> Result<Self, UnreadableHistory> {
         let field = |key| data.and_then(|data| data.get(key));
         let version = field(VERSION_KEY).map(|text| text.trim().parse::<u64>());

@@ -17,11 +17,8 @@ pub(super) const JOB: &str = "Job";
 /// A pod's workload: the object that a person would edit, such as a Deployment. A pod without a controller is its own workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WorkloadRef {
-    /// Its namespace.
     pub namespace: String,
-    /// Its kind.
     pub kind: String,
-    /// Its name.
     pub name: String,
 }
 
@@ -41,7 +38,6 @@ pub(super) fn names(pod: &ObjectMeta) -> (&str, &str, &str) {
 }
 
 /// The kind and the name of the pod's owner, if the pod's workload does not show it: the owner is no controller, or is a pod.
-#[must_use]
 pub fn other_owner(owners: &[OwnerReference]) -> Option<String> {
     let owner = match owners.iter().find(|owner| owner.controller == Some(true)) {
         Some(controller) => Some(controller).filter(|owner| owner.kind == POD)?,
@@ -54,7 +50,6 @@ pub fn other_owner(owners: &[OwnerReference]) -> Option<String> {
 ///
 /// `can_finish` says whether the pod's `restartPolicy` lets it run to completion. `serves` says whether anything, such as a
 /// readiness probe, shows that the pod is a server nevertheless.
-#[must_use]
 pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
     names(pod).1 != POD && !role::is_task(pod, can_finish, || serves)
 }
@@ -64,7 +59,6 @@ pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
 ///
 /// CI runners also set `nodeName` on their job pods. So a pod that is not a [replica](is_replica) counts only if one of its
 /// labels names the node too, as on Longhorn's instance managers.
-#[must_use]
 pub fn serves_only_its_node(pod: &ObjectMeta, chosen_node: Option<&str>, is_replica: bool) -> bool {
     let Some(node) = chosen_node else { return false };
     let mut labels = pod.labels.iter().flatten();
@@ -72,14 +66,12 @@ pub fn serves_only_its_node(pod: &ObjectMeta, chosen_node: Option<&str>, is_repl
 }
 
 /// Whether a custom resource manages the pod, or owns its `StatefulSet`. An Argo Rollout that controls the pod does not count.
-#[must_use]
 pub fn has_operator(pod: &ObjectMeta, stateful_set: Option<&ObjectMeta>) -> bool {
     operators::of_pod(pod).is_some() || stateful_set.and_then(operators::custom_owner).is_some()
 }
 
 impl WorkloadRef {
     /// The workload of a pod.
-    #[must_use]
     pub fn of(pod: &ObjectMeta) -> Self {
         let (namespace, kind, name) = names(pod);
         Self {
@@ -91,7 +83,6 @@ impl WorkloadRef {
 
     /// The object that an Event about the pod's workload refers to. It lacks the UID if the workload owns the pod through a
     /// ReplicaSet, since the pod does not record that UID.
-    #[must_use]
     pub fn reference(pod: &ObjectMeta) -> ObjectReference {
         let (namespace, kind, name) = names(pod);
         let (api_version, uid) = match (pods::controller(pod), ReplicaSetOwner::named(kind)) {
@@ -111,7 +102,6 @@ impl WorkloadRef {
 
     /// A hash of the workload's namespace, kind and name, so that a report counts the workload once even if its pods left several
     /// nodes. The hash is stored, so the algorithm (FNV-1a) must never change.
-    #[must_use]
     pub fn id(&self) -> u32 {
         let parts = [&self.namespace, &self.kind, &self.name].into_iter();
         let bytes = parts.flat_map(|part| part.bytes().chain(*b"/"));

@@ -18,7 +18,6 @@ pub enum HookEvaluation {
 
 impl HookEvaluation {
     /// Evaluates the expressions for a pod, given as its full JSON. May block the thread for milliseconds.
-    #[must_use]
     pub fn of(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Self {
         let evaluation = conditions.as_ref().map_err(Clone::clone).and_then(|conditions| {
             Ok(if !conditions.when(pod)? {

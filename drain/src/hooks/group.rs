@@ -45,7 +45,6 @@ pub enum MemberHealth {
 
 impl MemberHealth {
     /// The health of a pod that has not ended.
-    #[must_use]
     pub const fn new(is_terminating: bool, is_ready: bool, is_pending: bool) -> Self {
         if is_terminating {
             Self::Terminating
@@ -66,9 +65,7 @@ impl MemberHealth {
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct HookGroupMember<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// Its UID.
     pub uid: &'a str,
     /// The UID of its [`owner`]; empty if no controller replaces the pod.
     pub owner: Cow<'a, str>,
@@ -97,7 +94,6 @@ impl HookGroupMember<'_> {
     ///
     /// False for an ungrouped replica that is not ready. If a stuck rollout made that pod unready, its replacement would be stuck
     /// too.
-    #[must_use]
     pub fn needs_replacement(&self) -> bool {
         !self.is_ungrouped_replica || self.health == MemberHealth::Ready
     }
@@ -108,7 +104,6 @@ impl HookGroupMember<'_> {
 ///
 /// An ungrouped replica counts as unavailable only while it has a slot. Otherwise a rollout that is stuck for days would block
 /// every drain.
-#[must_use]
 pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
     spec.group.is_none() && controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet")
 }
@@ -118,7 +113,6 @@ pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
 ///
 /// A Job's pod is always a task. Any other pod is a task if its `restartPolicy` lets it finish, its first container has no
 /// readiness probe, and the hook has no explicit `group`. A probe or an explicit group suggests that the pod is a server.
-#[must_use]
 pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_probed: bool) -> bool {
     controller_of(pod).is_some_and(|owner| owner.kind == "Job")
         || (spec.group.is_none() && can_finish && !is_probed)
@@ -126,7 +120,6 @@ pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_p
 
 /// The UID of the controller that replaces the pod. `None` for a pod without a controller, a Job's or DaemonSet's pod, and a
 /// static pod.
-#[must_use]
 pub fn owner(pod: &ObjectMeta) -> Option<Cow<'_, str>> {
     match controller_of(pod).filter(|owner| !NOT_REPLACING.contains(&owner.kind.as_str()))? {
         Cow::Borrowed(owner) => Some(Cow::Borrowed(&owner.uid)),
@@ -136,7 +129,6 @@ pub fn owner(pod: &ObjectMeta) -> Option<Cow<'_, str>> {
 
 /// The node's zone: the value of the label that the hook names in `group.topologyKey`. Empty if the hook names no label, or the
 /// node lacks it.
-#[must_use]
 pub fn zone<'a>(spec: &EvictionHookSpec, node: &'a Node) -> &'a str {
     let value = || {
         node.metadata
@@ -150,7 +142,6 @@ pub fn zone<'a>(spec: &EvictionHookSpec, node: &'a Node) -> &'a str {
 /// The input of [`HookGroup::count`].
 #[derive(Debug, Clone, Copy)]
 pub struct GroupInput<'a> {
-    /// The hook.
     pub spec: &'a EvictionHookSpec,
     /// The pods that can affect the group's count.
     pub members: &'a [HookGroupMember<'a>],
@@ -328,7 +319,6 @@ impl Shortfall<'_> {
 
 impl HookGroup {
     /// Counts the unavailable members, and finds the slots that can be freed.
-    #[must_use]
     pub fn count(input: &GroupInput<'_>) -> Self {
         let mut group = Self {
             has_zones: input.spec.group.iter().any(|one| !one.topology_key.is_empty()),
@@ -461,19 +451,16 @@ impl HookGroup {
     }
 
     /// Whether the slot can be freed: its pod is gone, and a replacement is ready or none is due.
-    #[must_use]
     pub fn is_replaced(&self, slot: &Slot) -> bool {
         self.replaced.contains(&slot.uid)
     }
 
     /// How many pods the owner has when none is missing. For ungrouped replicas, how many pods the owner's slots wait for.
-    #[must_use]
     pub fn owner_pods(&self, owner: &str) -> Option<usize> {
         self.owner_pods.get(owner).copied()
     }
 
     /// Why the group's limits deny the member a slot now, as a clause. They do not apply to a member that is not ready.
-    #[must_use]
     pub fn why_no_slot(&self, selection: &Selection, member: &HookGroupMember<'_>) -> Option<String> {
         if member.health != MemberHealth::Ready {
             return None;
@@ -501,7 +488,6 @@ impl HookGroup {
 
     /// How many members can be unavailable at once, given that only one zone is disrupted at a time. `None` if the group has no
     /// limit or no members.
-    #[must_use]
     pub fn most_at_once(&self, selection: &Selection) -> Option<usize> {
         let zones = self.sizes.iter();
         zones

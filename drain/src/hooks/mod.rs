@@ -29,20 +29,15 @@ use crate::text::{shell, times};
 /// At most this many pods with a slot are named in a sentence.
 const MAX_HOLDERS: usize = 5;
 
-/// The name of a hook.
-#[must_use]
 pub fn name(hook: &EvictionHook) -> &str {
     hook.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// The namespace of a hook.
-#[must_use]
 pub fn namespace(hook: &EvictionHook) -> &str {
     hook.metadata.namespace.as_deref().unwrap_or_default()
 }
 
 /// The hook behind this interceptor name, for a pod in `in_namespace`.
-#[must_use]
 pub fn find<'a>(
     hooks: impl IntoIterator<Item = &'a EvictionHook>,
     in_namespace: &str,
@@ -55,7 +50,6 @@ pub fn find<'a>(
 }
 
 /// The slots that are taken.
-#[must_use]
 pub fn slots(hook: &EvictionHook) -> &[Slot] {
     hook.status.as_ref().map_or(&[], |status| &status.slots)
 }
@@ -69,14 +63,12 @@ pub fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
 }
 
 /// The condition of this type, if it is False.
-#[must_use]
 pub fn false_condition<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
     let mut conditions = hook.status.as_ref()?.conditions.iter();
     conditions.find(|one| one.type_ == type_ && one.status == "False")
 }
 
 /// A sentence that says why the hook cannot work, if its condition `Accepted` is False.
-#[must_use]
 pub fn fault(hook: &EvictionHook) -> Option<String> {
     let Condition { reason, message, .. } = false_condition(hook, ACCEPTED)?;
     Some(format!("{} is not accepted ({reason}): {message}", title(hook)))
@@ -87,7 +79,6 @@ fn title(hook: &EvictionHook) -> String {
 }
 
 /// What the hook does, for how long, and to how many pods at a time.
-#[must_use]
 pub fn describe(hook: &EvictionHook) -> String {
     let spec = &hook.spec;
     let action = match (&spec.wait, &spec.http, &spec.job) {
@@ -133,7 +124,6 @@ pub fn describe(hook: &EvictionHook) -> String {
 
 /// A sentence that names the first few pods that hold the hook's slots, each with its phase. It includes the deadline of a
 /// running action, and the next retry of a failed one.
-#[must_use]
 pub fn describe_slot_holders(hook: &EvictionHook) -> Option<String> {
     let holder = |slot: &Slot| {
         let time = match (&slot.phase, &slot.deadline, &slot.next_attempt_time) {
@@ -153,7 +143,6 @@ pub fn describe_slot_holders(hook: &EvictionHook) -> Option<String> {
 ///
 /// That is so if the hook has no action, or if its action is an HTTP call or a Job and the pod is Pending. This function does not
 /// evaluate `spec.when`.
-#[must_use]
 pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<String> {
     if spec.action_name().is_none() {
         return Some("The pod has a slot of the group.".to_owned());
@@ -163,7 +152,6 @@ pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<Strin
 }
 
 /// The message of a slot whose Job has run and failed.
-#[must_use]
 pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
     let log = shell::job_log(namespace, job);
     phrases::job_failure(job, &format!("{cause} See: {log}"))
@@ -171,7 +159,6 @@ pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
 
 /// The command that prints the log of the slot's last Job. `None` if the slot names no Job. Also `None` if the slot has failed
 /// for a reason other than its Job's failure, as when the Job could not be created, or was deleted at its timeout.
-#[must_use]
 pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
     let exists = match (&slot.phase, &slot.cause) {
         (Phase::Failed, Some(cause)) => *cause == SlotCause::JobFailed,
@@ -196,7 +183,6 @@ pub fn failed_jobs(hook: &EvictionHook) -> impl Iterator<Item = (String, String)
 }
 
 /// The command that shows the status and the events of a hook.
-#[must_use]
 pub fn describe_command(namespace: &str, name: &str) -> String {
     format!(
         "kubectl describe {}",

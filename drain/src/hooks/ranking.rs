@@ -37,7 +37,6 @@ pub struct EvictionRanking(Vec<(String, Arc<Selection>)>);
 
 impl EvictionRanking {
     /// Whether the hook has a `group.last`, and so affects the ranking.
-    #[must_use]
     pub fn includes(hook: &EvictionHook) -> bool {
         hook.spec.group.as_ref().is_some_and(|group| group.last.is_some())
     }
@@ -63,13 +62,11 @@ impl EvictionRanking {
     }
 
     /// Whether no hook takes part in the ranking, so that all pods have the same rank.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The rank of a pod with these labels. Where hooks disagree, the hook that comes first in this ranking wins.
-    #[must_use]
     pub fn rank(&self, labels: &Labels) -> EvictionRank {
         let bits = self.0.iter().zip((0..u128::BITS).rev());
         let last = bits.filter(|((_, hook), _)| hook.selects(labels) && hook.is_last(labels));
@@ -77,7 +74,6 @@ impl EvictionRanking {
     }
 
     /// A warning if another hook wants some of these pods in the opposite order from the hook `name`.
-    #[must_use]
     pub fn conflict(&self, name: &str, pods: &[&Labels]) -> Option<String> {
         let position = self.0.iter().position(|(one, _)| one == name)?;
         let (_, own) = self.0.get(position)?;

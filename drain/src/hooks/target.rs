@@ -26,7 +26,6 @@ pub enum TargetError {
 
 impl TargetError {
     /// The reason for the hook's condition `Accepted`; `None` for a missing address, which is temporary.
-    #[must_use]
     pub const fn reason(&self) -> Option<AcceptedReason> {
         match self {
             Self::HostNetwork | Self::Address(..) => Some(AcceptedReason::AddressRefused),
@@ -37,7 +36,6 @@ impl TargetError {
 }
 
 /// The primary IP address of a pod, given as its full JSON.
-#[must_use]
 pub fn address(pod: &Value) -> Option<&str> {
     pod.pointer("/status/podIP")?.as_str()
 }
@@ -89,7 +87,6 @@ pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<S
 }
 
 /// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, since it reaches the same host and needs the same checks.
-#[must_use]
 pub fn parse(address: &str) -> Option<IpAddr> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical())
 }

@@ -27,7 +27,6 @@ pub enum WaitState {
 impl WaitState {
     /// The state after this evaluation. `is_overdue` says whether the hook's timeout has passed, and `is_escalated` whether the
     /// `ignoreBudgetsAfter` of the pod's EvictionRequest has passed.
-    #[must_use]
     pub fn of(
         spec: &EvictionHookSpec,
         evaluation: &HookEvaluation,
@@ -59,13 +58,11 @@ impl WaitState {
 }
 
 /// The hook's `timeoutSeconds`.
-#[must_use]
 pub fn timeout(spec: &EvictionHookSpec) -> SignedDuration {
     SignedDuration::from_secs(spec.timeout_seconds.unwrap_or_default().into())
 }
 
 /// The hook's final message, if the eviction continues despite this failure. `None` if the failure blocks the eviction.
-#[must_use]
 pub fn message_if_continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) -> Option<String> {
     let words = InterceptorOutcome::Continuing.message_prefix();
     if !spec.blocks_on_failure() {
@@ -78,7 +75,6 @@ pub fn message_if_continuing(spec: &EvictionHookSpec, is_escalated: bool, failur
 ///
 /// A hook with an HTTP call or a Job has an implicit group if it sets none, and its `onFailure` defaults to `Block`. So if the
 /// hook sets `onFailure: Continue`, its author wants evictions to proceed, and the implicit group must not block a pod forever.
-#[must_use]
 pub fn waits_for_slot_without_limit(spec: &EvictionHookSpec) -> bool {
     spec.group.is_some() || spec.blocks_on_failure()
 }

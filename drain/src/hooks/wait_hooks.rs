@@ -14,14 +14,12 @@ use crate::hooks::{self, ExpressionBudget};
 use crate::pods::{NO_LABELS, PodProfile};
 
 /// Whether the hook has the action `wait`, and its condition `Accepted` is not False.
-#[must_use]
 pub fn waits(hook: &EvictionHook) -> bool {
     hook.spec.wait.is_some() && hooks::fault(hook).is_none()
 }
 
 /// Whether the hook's `spec.when` is true for a pod, given as its full JSON. An error counts as false, so the pod's do-not-evict
 /// annotation or label stays in force. This call may block the thread for milliseconds.
-#[must_use]
 pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> bool {
     conditions
         .as_ref()
@@ -29,7 +27,6 @@ pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> boo
 }
 
 /// The facts that a drain needs about a pod. The pod does not count as busy if a `wait` hook among `hooks` applies to it.
-#[must_use]
 pub fn profile<'a>(
     pod: &'a Pod,
     hooks: &[EvictionHook],

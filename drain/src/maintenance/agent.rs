@@ -46,13 +46,11 @@ impl Agent {
     }
 
     /// Whether this is the agent's own pod.
-    #[must_use]
     pub fn is(&self, namespace: &str, name: &str) -> bool {
         self.pod.split_once('/') == Some((namespace, name))
     }
 
     /// Whether the agent stops the static pod behind this mirror pod.
-    #[must_use]
     pub fn stops(&self, namespace: &str, name: &str) -> bool {
         self.static_pods.contains(&format!("{namespace}/{name}"))
     }
@@ -69,7 +67,6 @@ pub fn announced_pod(node: &Node) -> Option<(&str, &str)> {
 
 /// Whether the agent will never become the active interceptor of this EvictionRequest: the request began without the agent's
 /// interceptor, or has already moved on to the eviction.
-#[must_use]
 pub fn has_missed_request(request: &EvictionRequest) -> bool {
     let status = request.status.as_ref();
     status

@@ -28,7 +28,6 @@ pub struct MaintenanceNodes {
 
 impl MaintenanceNodes {
     /// Compiles the selector. One that is missing or invalid selects no node.
-    #[must_use]
     pub fn of(maintenance: &NodeMaintenance) -> Self {
         let selector = maintenance.spec.node_selector.as_ref();
         let terms = selector.iter().flat_map(|one| &one.node_selector_terms);
@@ -51,13 +50,11 @@ impl MaintenanceNodes {
     }
 
     /// Whether the selector matches the node's name and labels, whenever the node was created.
-    #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         self.matching.contains(node)
     }
 
     /// Whether the selector matches the node only by its name, and the node is newer than the start of the maintenance.
-    #[must_use]
     pub fn leaves_out(&self, node: &Node) -> bool {
         let created = node.metadata.creation_timestamp.as_ref();
         let is_newer = created
@@ -67,14 +64,12 @@ impl MaintenanceNodes {
     }
 
     /// Whether the maintenance selects the node.
-    #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
         self.matches(node) && !self.leaves_out(node)
     }
 }
 
 /// The UID of the one Node that the maintenance is bound to.
-#[must_use]
 pub fn bound_uid(maintenance: &NodeMaintenance) -> Option<&String> {
     let annotations = maintenance.metadata.annotations.as_ref()?;
     let uid = |key| annotations.get(key).filter(|uid| !uid.is_empty());
@@ -82,7 +77,6 @@ pub fn bound_uid(maintenance: &NodeMaintenance) -> Option<&String> {
 }
 
 /// When the maintenance left the stage Idle. `None` while it is idle, or until the controller has seen it leave.
-#[must_use]
 pub fn start_time(maintenance: &NodeMaintenance) -> Option<Timestamp> {
     let stored = maintenance.status.as_ref().and_then(|status| {
         // A status that was stored before release 0.12 has only the times of its stages.

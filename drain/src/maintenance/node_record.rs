@@ -96,7 +96,6 @@ pub struct NodeRecord {
 
 impl NodeRecord {
     /// The names of the node's maintenances, separated by commas.
-    #[must_use]
     pub fn names(&self) -> String {
         let names: Vec<_> = self.maintenances.iter().map(|one| one.name.as_str()).collect();
         names.join(", ")
@@ -109,19 +108,16 @@ impl NodeRecord {
     }
 
     /// The oldest maintenance that drains the node and has not vanished.
-    #[must_use]
     pub fn draining(&self) -> Option<&RecordedMaintenance> {
         self.drainers().next()
     }
 
     /// Whether a drain of the node is in progress.
-    #[must_use]
     pub fn is_draining(&self) -> bool {
         self.draining().is_some() && !self.is_drained()
     }
 
     /// Whether the node is drained.
-    #[must_use]
     pub fn is_drained(&self) -> bool {
         self.message == phrases::DRAINED
     }
@@ -130,25 +126,21 @@ impl NodeRecord {
 /// A maintenance that a node's record lists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedMaintenance {
-    /// Its name.
     pub name: String,
     /// Its UID; empty if the annotation lacks it. Every release of Drydock records the UID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
-    /// Its stage.
     pub stage: Stage,
 }
 
 impl RecordedMaintenance {
     /// Whether this is the maintenance with that name and UID. If no UID is recorded, the name alone decides.
-    #[must_use]
     pub fn is(&self, name: &str, uid: &str) -> bool {
         self.name == name && (self.uid.is_empty() || self.uid == uid)
     }
 }
 
 /// The record of the node. An annotation that cannot be parsed counts as absent.
-#[must_use]
 pub fn record(node: &Node) -> Option<NodeRecord> {
     parse(node)
 }
@@ -181,7 +173,6 @@ fn parse<T: DeserializeOwned>(node: &Node) -> Option<T> {
 }
 
 /// Whether the node has the record's annotation, valid or not. This is cheap, because it does not parse the annotation.
-#[must_use]
 pub fn is_under_maintenance(node: &Node) -> bool {
     node.metadata
         .annotations
@@ -190,7 +181,6 @@ pub fn is_under_maintenance(node: &Node) -> bool {
 }
 
 /// Whether the drain of the node uses the scheduling gate.
-#[must_use]
 pub fn uses_gate(node: &Node) -> bool {
     record(node).is_some_and(|record| record.uses_gate)
 }

@@ -40,7 +40,6 @@ pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
 }
 
 /// Removes the record, Drydock's labels and the drain taint. `None` if there is nothing to remove.
-#[must_use]
 pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let (ours, others): (Vec<_>, Vec<_>) = taints.partition(|taint| taint.key == DRAIN_TAINT);

@@ -19,7 +19,6 @@ use crate::nodes::is_cordoned;
 /// maintenance is already known to be restored. `node_named` looks up a node.
 ///
 /// A cache that lags gives the same picture, so confirm the result by consistent reads.
-#[must_use]
 pub fn returned_node<N: Borrow<Node>>(
     maintenance: &NodeMaintenance,
     node_named: impl Fn(&str) -> Option<N>,

@@ -47,7 +47,6 @@ pub enum DrainActivity {
 
 impl DrainActivity {
     /// Whether the drain is under way, blocked or not.
-    #[must_use]
     pub const fn is_draining(self) -> bool {
         matches!(self, Self::Draining | Self::Stuck)
     }
@@ -56,7 +55,6 @@ impl DrainActivity {
 /// A node that another program has cordoned, tainted or deleted, or from which such a program evicts pods.
 #[derive(Debug, Clone)]
 pub struct OtherDrain<'a> {
-    /// The node.
     pub node: &'a Node,
     /// The drainer's name, for messages.
     pub drainer: &'a str,
@@ -72,7 +70,6 @@ pub struct OtherDrain<'a> {
 
 impl<'a> OtherDrain<'a> {
     /// `None` if the node is in service, or only Drydock acts on it. Without `pods`, some are assumed to be left.
-    #[must_use]
     pub fn of(
         node: &'a Node,
         pods: Option<RemainingPods>,
@@ -132,8 +129,6 @@ impl<'a> OtherDrain<'a> {
         })
     }
 
-    /// The node's name.
-    #[must_use]
     pub fn node_name(&self) -> &'a str {
         self.node.metadata.name.as_deref().unwrap_or_default()
     }

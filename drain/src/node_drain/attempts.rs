@@ -47,7 +47,6 @@ pub struct Attempts {
 
 impl Attempts {
     /// The records of the node by user, without those that have expired or belong to an earlier cordon.
-    #[must_use]
     pub fn all(node: &Node, now: Timestamp) -> BTreeMap<String, Self> {
         let annotations = node.metadata.annotations.as_ref();
         let stored = annotations.and_then(|all| all.get(BRIDGED_DRAIN_ANNOTATION));
@@ -59,7 +58,6 @@ impl Attempts {
     }
 
     /// Whether the record has not expired, and the node has not been cordoned anew since the user's first attempt.
-    #[must_use]
     pub fn is_current(&self, node: &Node, now: Timestamp) -> bool {
         let cordoned = cordon_time(node).filter(|time| !is_far_future(*time, now));
         let is_cordoned_again = cordoned.is_some_and(|time| time.duration_since(self.since) > CORDON_DELAY);
@@ -67,7 +65,6 @@ impl Attempts {
     }
 
     /// Whether the user's last recorded attempt is at least [`PAUSE`] old.
-    #[must_use]
     pub fn has_paused(&self, now: Timestamp) -> bool {
         self.last.is_some_and(|last| now.duration_since(last) >= PAUSE)
     }
@@ -77,7 +74,6 @@ impl Attempts {
     ///
     /// A pause alone is not enough: some drainers pause for minutes, and would never reach their deadline if each attempt began a
     /// new drain.
-    #[must_use]
     pub fn has_given_up(&self, node: &Node, evidence: &DrainEvidence, now: Timestamp) -> bool {
         let evidence = DrainEvidence {
             first_attempt: Some(self.since),
@@ -92,7 +88,6 @@ impl Attempts {
     }
 
     /// The value of [`Self::resumed`] after an attempt at this time.
-    #[must_use]
     pub fn resumed_by(&self, now: Timestamp) -> Option<Timestamp> {
         let has_outlived = now.duration_since(self.resumed.unwrap_or(self.since)) >= AWS_NOTICE;
         (has_outlived && self.has_paused(now))
@@ -102,7 +97,6 @@ impl Attempts {
 
     /// Whether the last recorded attempt is so old that the next attempt must be recorded. Otherwise the user would soon seem to
     /// have paused.
-    #[must_use]
     pub fn is_stale(&self, now: Timestamp) -> bool {
         self.last.is_none_or(|last| now.duration_since(last) >= PAUSE / 3)
     }

@@ -15,7 +15,6 @@ use crate::nodes::CORDONED_LABEL;
 ///
 /// Also `None` for a node that is under a NodeMaintenance. The node affinity of the controller pods allows such a node with or
 /// without the label.
-#[must_use]
 pub fn correction(node: &Node) -> Option<Value> {
     let mut labels = node.metadata.labels.iter();
     let is_labeled = labels.any(|all| all.contains_key(CORDONED_LABEL));

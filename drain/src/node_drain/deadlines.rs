@@ -75,7 +75,6 @@ pub struct DrainDeadlines {
 
 impl DrainDeadlines {
     /// Parses the bridge's annotation, if the bridge is among the request's requesters.
-    #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
         let text = annotation(&request.metadata, EVICTION_BRIDGE_ANNOTATION)?;
         has_requester(request, EVICTION_BRIDGE_REQUESTER).then(|| serde_json::from_str(text).ok())?
@@ -105,7 +104,6 @@ fn earliest(times: [Option<Timestamp>; 2]) -> Option<Timestamp> {
 /// and the field `deadline` of the bridge's annotation.
 ///
 /// The annotation is ignored if a NodeMaintenance also requests the eviction, unless the machine has a shutdown notice.
-#[must_use]
 pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
     earliest([
         request.spec.deadline(),
@@ -115,27 +113,23 @@ pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
 
 /// The time by which the pod's surge should end; never later than [`deadline`]. The controller may end the surge earlier, to
 /// leave time for the pod's hooks. The surge can also last longer, for example while a PDB rejects the eviction.
-#[must_use]
 pub fn surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
     earliest([deadline(request), early_surge_deadline(request)])
 }
 
 /// The [`surge_deadline`], if the bridge has set one apart from the pod's [`deadline`]. Nothing skips the surge at that time, so
 /// the surge has to end by itself.
-#[must_use]
 pub fn early_surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
     DrainDeadlines::in_force(request).surge_deadline
 }
 
 /// The soft deadline by which a surge should be done. The surge is not ended at that time.
-#[must_use]
 pub fn hurry_until(request: &EvictionRequest) -> Option<Timestamp> {
     DrainDeadlines::in_force(request).hurry_until
 }
 
 /// Whether the bridge is the only requester, and its caller may time out if the eviction takes long. That caller did not ask for
 /// a surge, so a surge that is unlikely to succeed must not use up the caller's time.
-#[must_use]
 pub fn caller_may_time_out(request: &EvictionRequest) -> bool {
     let waits_long = |deadlines: &DrainDeadlines| {
         deadlines.has_long_limit || deadlines.drainer.as_deref() == Some(KARPENTER.name)
@@ -145,7 +139,6 @@ pub fn caller_may_time_out(request: &EvictionRequest) -> bool {
 }
 
 /// Whether the request is part of a drain of its pod's node, by a maintenance or by another program.
-#[must_use]
 pub fn is_for_drain(request: &EvictionRequest) -> bool {
     has_requester(request, NODE_MAINTENANCE_REQUESTER)
         || DrainDeadlines::of(request).is_some_and(|deadlines| deadlines.drainer.is_some())
@@ -159,14 +152,12 @@ fn of_retrying_caller(request: &EvictionRequest) -> Option<DrainDeadlines> {
 
 /// Whether the bridge is the only requester and its caller retries evictions. After an interceptor fails, such a request normally
 /// waits for the caller's next attempt.
-#[must_use]
 pub fn has_retrying_caller(request: &EvictionRequest) -> bool {
     of_retrying_caller(request).is_some()
 }
 
 /// Whether the request waits for the caller's next attempt, because an interceptor has failed since the last attempt. False
 /// unless [`has_retrying_caller`] is true.
-#[must_use]
 pub fn awaits_caller(request: &EvictionRequest) -> bool {
     of_retrying_caller(request).is_some_and(|deadlines| deadlines.asked_after.as_deref() != gave_up(request))
 }
@@ -180,7 +171,6 @@ pub fn awaits_caller(request: &EvictionRequest) -> bool {
 /// - The bridge's entry in `spec.requesters` has a deadline, at which the controller skips the remaining interceptors.
 /// - The request has no interceptor that prepares the pod for its eviction. The Deployment interceptor counts only while the pod
 ///   is detached.
-#[must_use]
 pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
     let mut order = request
         .status
@@ -194,25 +184,21 @@ pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
 
 /// Whether the bridge delays another program's eviction for this interceptor. It does not for the interceptors that only evict
 /// the pod, since the other program is doing that already.
-#[must_use]
 pub fn delays_eviction(name: &str) -> bool {
     ![IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&name)
 }
 
 /// The value of [`GAVE_UP_ANNOTATION`].
-#[must_use]
 pub fn gave_up(request: &EvictionRequest) -> Option<&str> {
     annotation(&request.metadata, GAVE_UP_ANNOTATION)
 }
 
 /// Whether the request's `GAVE_UP_ANNOTATION` lists this interceptor as having ended without success.
-#[must_use]
 pub fn has_given_up(request: &EvictionRequest, interceptor: &str) -> bool {
     gave_up(request).is_some_and(|names| names.split(',').any(|name| name == interceptor))
 }
 
 /// The value of [`GAVE_UP_ANNOTATION`] after this interceptor has ended without success.
-#[must_use]
 pub fn with_give_up(before: Option<&str>, interceptor: &str) -> String {
     let earlier = before.into_iter().flat_map(|names| names.split(','));
     let names: Vec<_> = earlier

@@ -93,7 +93,6 @@ pub enum DaemonSetOrder {
 impl Drainer {
     /// Whether this is a node autoscaler: Karpenter or Cluster Autoscaler. An autoscaler's drain is recognized by its taint
     /// alone, and `bridge.deadline` does not apply to it.
-    #[must_use]
     pub const fn is_autoscaler(&self) -> bool {
         !matches!(self.timeout, DrainerTimeout::Configured(_))
     }
@@ -250,7 +249,6 @@ pub static DRAINERS: [Drainer; 12] = [
 
 /// The drainer that evicts pods under this user name. Only aws-node-termination-handler is recognized this way: the Node does not
 /// reveal the handler if somebody else cordoned the node first.
-#[must_use]
 pub fn of_user(user: &str) -> Option<&'static Drainer> {
     let service_account = user.strip_prefix("system:serviceaccount:")?.split_once(':')?.1;
     service_account

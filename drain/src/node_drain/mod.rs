@@ -87,7 +87,6 @@ impl DeadlineSetting {
     }
 
     /// The time limit that would apply if the cloud provider began to drain this node for an upgrade.
-    #[must_use]
     pub fn for_upgrade_of(self, node: &Node) -> Option<SignedDuration> {
         self.for_drainer(upgrader_of(node).unwrap_or(&UNKNOWN))
     }
@@ -110,18 +109,14 @@ pub struct DrainEvidence {
     pub caller: Option<&'static Drainer>,
 }
 
-/// A span of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeSpan {
     /// Its start.
     pub since: Timestamp,
-    /// Its length.
     pub length: SignedDuration,
 }
 
 impl TimeSpan {
-    /// Its end.
-    #[must_use]
     pub fn end(self) -> Timestamp {
         self.since.checked_add(self.length).unwrap_or(Timestamp::MAX)
     }
@@ -136,7 +131,6 @@ pub enum ShutdownNotice {
     Guessed(TimeSpan),
 }
 
-/// The drain of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeDrain {
     /// Who drains the node.
@@ -155,7 +149,6 @@ pub struct NodeDrain {
 
 impl NodeDrain {
     /// The drain of the node; `None` if it is in service.
-    #[must_use]
     pub fn of(node: &Node, evidence: &DrainEvidence, now: Timestamp) -> Option<Self> {
         let drainer = drainer_of(node)?;
         let signaled = signal_time(node, drainer, evidence.node_claim).filter(|at| !is_far_future(*at, now));
@@ -230,7 +223,6 @@ fn notice(
 /// Whether aws-node-termination-handler drains a node whose labels do not say if it is spot or on-demand. That is too little
 /// evidence for a [`ShutdownNotice`], which would needlessly shorten the wait for replacement pods on an on-demand node. `caller`
 /// is [`DrainEvidence::caller`].
-#[must_use]
 pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
     [caller, drainer_of(node)].contains(&Some(&drainers::TERMINATION_HANDLER))
         && drainers::SPOT_LABELS
@@ -262,7 +254,6 @@ fn announcement(node: &Node, interrupted: Option<Timestamp>) -> Option<(Option<T
 }
 
 /// Who drains the node; `None` if it is in service.
-#[must_use]
 pub fn drainer_of(node: &Node) -> Option<&'static Drainer> {
     let mut drainers = DRAINERS.iter();
     let signaled = drainers.find(|drainer| drainer.signs.iter().any(|sign| sign.is_on(node)));
@@ -271,7 +262,6 @@ pub fn drainer_of(node: &Node) -> Option<&'static Drainer> {
 
 /// The program that would drain this node to replace or upgrade it, as far as the node's labels show: Karpenter, or else the
 /// node's managed Kubernetes service (EKS, AKS or GKE).
-#[must_use]
 pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
     if crate::autoscalers::karpenter::node_pool(node).is_some() {
         return Some(&drainers::KARPENTER);
@@ -283,33 +273,28 @@ pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
 }
 
 /// When the node was cordoned, tainted or deleted for its drain, if the Node itself records that time.
-#[must_use]
 pub fn signaled_at(node: &Node) -> Option<Timestamp> {
     signal_time(node, drainer_of(node)?, None)
 }
 
 /// The field manager of the node's cordon, if it is in `listed` and no autoscaler drains the node.
-#[must_use]
 pub fn listed_manager<'a>(node: &'a Node, listed: &[String]) -> Option<&'a str> {
     let manager = cordon_manager(node).filter(|manager| listed.iter().any(|one| one == manager))?;
     (!drainer_of(node)?.is_autoscaler()).then_some(manager)
 }
 
 /// Whether any drainer, including Drydock, has cordoned, tainted or deleted the node, or its shutdown was announced.
-#[must_use]
 pub fn is_being_drained(node: &Node) -> bool {
     drainer_of(node).is_some()
 }
 
 /// Whether the node is being drained, and [`drainer_of`] names a drainer other than Drydock.
-#[must_use]
 pub fn is_drained_by_other(node: &Node) -> bool {
     drainer_of(node).is_some_and(|drainer| *drainer != DRYDOCK)
 }
 
 /// Whether the drainer of this name has called off its drain. An autoscaler's drain ends when its taint is removed, even if the
 /// node stays cordoned. Any other drain ends when the node shows no sign of any drain.
-#[must_use]
 pub fn is_called_off(node: &Node, drainer: &str) -> bool {
     let mut drainers = DRAINERS.iter();
     match drainers.find(|known| known.name == drainer && known.is_autoscaler()) {
@@ -320,7 +305,6 @@ pub fn is_called_off(node: &Node, drainer: &str) -> bool {
 
 /// The name of the node's drainer, for messages. For an unknown drainer, this is the field manager of the cordon, if there is
 /// one.
-#[must_use]
 pub fn drainer_name(node: &Node) -> Option<&str> {
     let drainer = drainer_of(node)?;
     let manager = cordon_manager(node).filter(|_| *drainer == UNKNOWN);

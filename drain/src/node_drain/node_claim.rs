@@ -27,7 +27,6 @@ pub struct NodeClaim {
 
 impl NodeClaim {
     /// The name of the `NodeClaim` that owns the node.
-    #[must_use]
     pub fn name_on(node: &Node) -> Option<&str> {
         let mut owners = node.metadata.owner_references.iter().flatten();
         let owner = owners
@@ -39,7 +38,6 @@ impl NodeClaim {
     }
 
     /// Parses a `NodeClaim`. A field that cannot be read counts as absent, and so does a duration that is not positive.
-    #[must_use]
     pub fn of(claim: &Value) -> Self {
         let text = |path| claim.pointer(path).and_then(Value::as_str);
         let time = |path| text(path)?.parse::<Timestamp>().ok();

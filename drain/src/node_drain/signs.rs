@@ -68,13 +68,11 @@ fn cordon_entry(node: &Node) -> Option<&ManagedFieldsEntry> {
 }
 
 /// The field manager that has cordoned the node.
-#[must_use]
 pub fn cordon_manager(node: &Node) -> Option<&str> {
     cordon_entry(node)?.manager.as_deref()
 }
 
 /// The part of the node's `managedFields` that a cache must keep: who cordoned the node, and when.
-#[must_use]
 pub fn cordon_fields(node: &Node) -> Option<Vec<ManagedFieldsEntry>> {
     let entry = cordon_entry(node)?;
     Some(vec![ManagedFieldsEntry {
@@ -87,7 +85,6 @@ pub fn cordon_fields(node: &Node) -> Option<Vec<ManagedFieldsEntry>> {
 
 /// An upper bound on when the node was cordoned: the earlier of the cordon taint's time and the time in `managedFields`. Either
 /// can be late, since the taint follows with a delay, and the field manager may have written again.
-#[must_use]
 pub fn cordon_time(node: &Node) -> Option<Timestamp> {
     let tainted = taint(node, CORDON_TAINT).filter(|_| is_cordoned(node));
     let tainted = tainted.and_then(|taint| timestamp(taint.time_added.as_ref()));
@@ -103,7 +100,6 @@ pub(super) fn scale_down_time(node: &Node) -> Option<Timestamp> {
 
 /// Whether the node was cordoned, or tainted by Cluster Autoscaler, at or after a pod's creation time `created`. A cordon or
 /// taint of unknown time counts as later.
-#[must_use]
 pub fn is_cordoned_or_tainted_after(node: &Node, created: Option<Timestamp>) -> bool {
     let is_later = |since: Option<Timestamp>| since.is_none() || since >= created;
     (is_cordoned(node) && is_later(cordon_time(node)))
@@ -112,7 +108,6 @@ pub fn is_cordoned_or_tainted_after(node: &Node, created: Option<Timestamp>) -> 
 
 /// The condition in which AKS says that the node's spot instance is being reclaimed. A scheduled event of an unknown type counts
 /// too.
-#[must_use]
 pub fn preemption_condition(node: &Node) -> Option<&NodeCondition> {
     let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
     conditions.find(|condition| {

@@ -19,7 +19,6 @@ fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 /// Whether a maintenance has excluded the node from load balancers.
 ///
 /// A second label says so, since people remove the node's record, and the exclusion must end then too.
-#[must_use]
 pub fn is_excluded(node: &Node) -> bool {
     match label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL) {
         Some(EXCLUSION_VALUE) => label(node, EXCLUDED_LABEL).is_some(),
@@ -29,7 +28,6 @@ pub fn is_excluded(node: &Node) -> bool {
 
 /// The labels to set, or to remove for `None`, so that the node is excluded from load balancers or is not. An exclusion by
 /// somebody else stays as it is.
-#[must_use]
 pub fn exclusion_changes(node: &Node, excludes: bool) -> BTreeMap<&'static str, Option<&'static str>> {
     let is_foreign = label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL).is_some() && !is_excluded(node);
     let value = (excludes && !is_foreign).then_some(EXCLUSION_VALUE);

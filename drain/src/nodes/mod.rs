@@ -30,7 +30,6 @@ pub struct NodeSelection(NodeMatcher);
 
 impl NodeSelection {
     /// Compiles the selector.
-    #[must_use]
     pub fn of(selector: Option<&NodeSelector>) -> Self {
         let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
         Self(matcher.unwrap_or_default())
@@ -38,7 +37,6 @@ impl NodeSelection {
 
     /// Whether the selector matches the node. As in a NodeMaintenance's selector, the labels that Drydock sets on a node during a
     /// drain are ignored.
-    #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         self.0.matches(name, |key| selectable_label(node, key))
@@ -46,13 +44,11 @@ impl NodeSelection {
 }
 
 /// Whether the node is cordoned.
-#[must_use]
 pub fn is_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
 /// The merge patch that removes [`BRIDGED_DRAIN_ANNOTATION`] and [`CORDONED_LABEL`] from the node; `None` if it has neither.
-#[must_use]
 pub fn bridge_removal(node: &Node) -> Option<Value> {
     let mut annotations = node.metadata.annotations.iter();
     let mut labels = node.metadata.labels.iter();
@@ -63,7 +59,6 @@ pub fn bridge_removal(node: &Node) -> Option<Value> {
 
 /// The value of a label as the node selectors of NodeMaintenances and NodeRollouts see it. The labels that Drydock sets because
 /// of a drain are hidden: a selector on them would select and deselect its nodes in an endless loop.
-#[must_use]
 pub fn selectable_label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     let value = node.metadata.labels.as_ref()?.get(key)?;
     let is_ours = [HELD_LABEL, EXCLUDED_LABEL, CORDONED_LABEL].contains(&key)

@@ -22,20 +22,17 @@ pub const TYPES: [&str; 4] = [
 pub const REASON: &str = "DrydockMaintenance";
 
 /// The node's condition of this type, whoever wrote it.
-#[must_use]
 pub fn find<'a>(node: &'a Node, type_: &str) -> Option<&'a NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == type_)
 }
 
 /// Whether Drydock wrote the condition.
-#[must_use]
 pub fn is_ours(condition: &NodeCondition) -> bool {
     condition.reason.as_deref() == Some(REASON)
 }
 
 /// The strategic merge patch of `nodes/status` that removes Drydock's conditions; `None` if the node has none.
-#[must_use]
 pub fn removal(node: &Node) -> Option<Value> {
     let ours = TYPES
         .iter()

@@ -17,7 +17,6 @@ pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boo
 /// `shutdown inhibitor "APT" (PID 412): APT is installing or removing packages`.
 ///
 /// The agent's annotations remain if the agent crashes, so the result can be stale.
-#[must_use]
 pub fn blocker(node: &Node) -> Option<&str> {
     annotation(&node.metadata, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())
 }
@@ -25,7 +24,6 @@ pub fn blocker(node: &Node) -> Option<&str> {
 /// The kernel's boot ID, with `+N` appended after N soft reboots that an agent has seen. Empty if the kubelet reports none.
 ///
 /// The suffix is needed because the kubelet reports the same boot ID after a soft reboot.
-#[must_use]
 pub fn userspace_boot_id(node: &Node) -> String {
     let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
     let kernel = info.map_or("", |info| info.boot_id.as_str());
@@ -50,7 +48,6 @@ impl Boot {
     /// The new value of [`BOOT_ANNOTATION`], from the boot ID and the userspace start time that the agent sees on its node.
     ///
     /// The first observation of a kernel counts no soft reboot, so installing an agent never looks like a reboot.
-    #[must_use]
     pub fn observe(node: &Node, boot_id: &str, userspace_start: u64) -> Self {
         let before = Self::of(node).filter(|before| before.id == boot_id);
         Self {

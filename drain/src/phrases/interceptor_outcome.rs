@@ -58,7 +58,6 @@ impl InterceptorOutcome {
     ];
 
     /// How the message for this outcome begins. A prefix that ends with a period is the whole message.
-    #[must_use]
     pub const fn message_prefix(self) -> &'static str {
         match self {
             Self::Replaced => "Replaced:",
@@ -76,13 +75,11 @@ impl InterceptorOutcome {
     }
 
     /// The interceptor's last message for this outcome. `rest` completes the first sentence, and has no period.
-    #[must_use]
     pub fn message(self, rest: impl Display) -> String {
         format!("{} {rest}.", self.message_prefix())
     }
 
     /// The outcome that an interceptor's last message encodes; `None` for any other text.
-    #[must_use]
     pub fn of_message(message: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -90,13 +87,11 @@ impl InterceptorOutcome {
     }
 
     /// The outcome in an interceptor's entry of a request.
-    #[must_use]
     pub fn of(entry: &InterceptorStatus) -> Option<Self> {
         Self::of_message(&entry.message)
     }
 
     /// How and when the interceptor of this name has completed.
-    #[must_use]
     pub fn of_completed(request: &EvictionRequest, interceptor: &str) -> Option<(Self, jiff::Timestamp)> {
         let mut entries = request.status.as_ref()?.interceptors.iter();
         let entry = entries.find(|entry| entry.name == interceptor)?;
@@ -104,7 +99,6 @@ impl InterceptorOutcome {
     }
 
     /// Whether the interceptor was skipped, for a reason other than a missing heartbeat.
-    #[must_use]
     pub const fn is_skip(self) -> bool {
         matches!(self, Self::NotApplicable | Self::NotSelected | Self::Skipped)
     }

@@ -29,13 +29,11 @@ pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe
 const WAITING: &str = "Waiting";
 
 /// The drain message of a node that waits for something other than its pods. `rest` completes the sentence.
-#[must_use]
 pub fn node_wait(rest: impl Display) -> String {
     format!("{WAITING} {rest}.")
 }
 
 /// Whether a node's drain message is a [`node_wait`].
-#[must_use]
 pub fn is_node_wait(message: &str) -> bool {
     message.starts_with(WAITING)
 }
@@ -44,13 +42,11 @@ const SHORTFALL_START: &str = "PodDisruptionBudget ";
 const SHORTFALL_END: &str = " required.";
 
 /// The message for an EvictionRequest whose pod's PDB has no healthy pod to spare.
-#[must_use]
 pub fn shortfall(budget: &str, healthy: i32, required: i32) -> String {
     format!("{SHORTFALL_START}{budget} allows no disruption: {healthy} healthy, {required}{SHORTFALL_END}")
 }
 
 /// Whether an EvictionRequest's message is a [`shortfall`], and so says nothing but the PDB's numbers.
-#[must_use]
 pub fn is_shortfall(message: &str) -> bool {
     message.starts_with(SHORTFALL_START) && message.ends_with(SHORTFALL_END)
 }
@@ -58,13 +54,11 @@ pub fn is_shortfall(message: &str) -> bool {
 const REJECTION: &str = "Could not evict the pod: ";
 
 /// The message of an interceptor whose call of the eviction API has failed.
-#[must_use]
 pub fn rejection(cause: &str) -> String {
     format!("{REJECTION}{cause}")
 }
 
 /// Whether an interceptor's message is a [`rejection`].
-#[must_use]
 pub fn is_rejection(message: &str) -> bool {
     message.starts_with(REJECTION)
 }
@@ -74,13 +68,11 @@ const LEAVES_LAST: &str = "The pod leaves last";
 pub(crate) const UNPINNED_CAUSE: &str = "it is a last replica, and other pods may need it in order to start";
 
 /// The first sentence of the message for a pod that waits to [leave last](mod@crate::leaves_last).
-#[must_use]
 pub fn leaves_last(cause: impl Display) -> String {
     format!("{LEAVES_LAST}, since {cause}.")
 }
 
 /// Whether an interceptor's message begins with [`leaves_last`].
-#[must_use]
 pub fn is_leaves_last(message: &str) -> bool {
     message.starts_with(LEAVES_LAST)
 }
@@ -90,7 +82,6 @@ pub(crate) fn has_unpinned_cause(message: &str) -> bool {
 }
 
 /// What a surge waits for: "the ROLE POD to GOAL". [`pod_names`] finds the pod in it.
-#[must_use]
 pub fn awaited_pod(role: &str, pod: &str, goal: impl Display) -> String {
     format!("the {role} {pod} to {goal}")
 }
@@ -116,7 +107,6 @@ pub fn pod_names(message: &str) -> impl Iterator<Item = &str> {
 const WAITS_UNTIL: &str = "It waits until";
 
 /// How the sentence begins that says when the wait for a replacement ends.
-#[must_use]
 pub fn waits_until(end: Timestamp) -> String {
     format!("{WAITS_UNTIL} {end:.0} at most")
 }
@@ -128,13 +118,11 @@ pub fn announced_end(message: &str) -> Option<Timestamp> {
 }
 
 /// The message of a pod whose hook's wait had completed, and has begun again just before the eviction.
-#[must_use]
 pub fn resumed_wait(hook: &str, state: &str) -> String {
     format!("The wait of EvictionHook {hook} has begun again. {state}")
 }
 
 /// Whether an interceptor's message is a [`resumed_wait`] of this hook.
-#[must_use]
 pub fn is_resumed_wait(message: &str, hook: &str) -> bool {
     message.starts_with(&resumed_wait(hook, ""))
 }
@@ -171,19 +159,16 @@ pub const UNCREATED_REPLACEMENT: &str = "a replacement to be created: ";
 const FAILED_PATCH: &str = "cannot patch ";
 
 /// Why a write of a surge has failed, as a clause.
-#[must_use]
 pub fn failed_patch(object: &str, cause: &str) -> String {
     format!("{FAILED_PATCH}{object}: {cause}")
 }
 
 /// Whether a surge's message has a [`failed_patch`].
-#[must_use]
 pub fn has_failed_patch(message: &str) -> bool {
     message.contains(FAILED_PATCH)
 }
 
 /// Whether a message quotes the denial of a changed pod spec. The words are in the chart's policy `drydock-accounts`.
-#[must_use]
 pub fn blames_mutating_webhook(message: &str) -> bool {
     message.contains("a mutating webhook has probably changed the spec")
 }
@@ -191,20 +176,17 @@ pub fn blames_mutating_webhook(message: &str) -> bool {
 const TOO_SLOW: &str = "Admission is too slow: ";
 
 /// The cause of a denial, if a dry run has timed out, or has taken so long that the real write would.
-#[must_use]
 pub fn slow_admission(detail: impl Display) -> String {
     format!("{TOO_SLOW}{detail}.")
 }
 
 /// Whether the cause of a denial is [`slow_admission`].
-#[must_use]
 pub fn is_slow_admission(cause: &str) -> bool {
     cause.starts_with(TOO_SLOW)
 }
 
 /// Whether the cause of a validation error says that a timestamp disagrees with the clock of drydock-apiserver. The words are in
 /// `machinery`, because the server, which writes them, does not depend on this crate.
-#[must_use]
 pub fn is_clock_skew(cause: &str) -> bool {
     cause.contains(NOT_NOW) || cause.contains(IN_THE_FUTURE)
 }

@@ -29,7 +29,6 @@ pub struct TakenDomains<'a>(BTreeSet<(&'a str, &'a str)>);
 
 impl<'a> AntiAffinity<'a> {
     /// The required terms of a pod.
-    #[must_use]
     pub fn of(pod: &'a Pod) -> Self {
         let terms = pod.spec.as_ref().and_then(|spec| {
             let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
@@ -41,7 +40,6 @@ impl<'a> AntiAffinity<'a> {
     }
 
     /// These terms, for a pod with this namespace and these labels.
-    #[must_use]
     pub fn new(terms: &'a [PodAffinityTerm], pod: &'a ObjectMeta) -> Self {
         // What cannot be evaluated keeps the pod away.
         let compile = |selector: &LabelSelector| {
@@ -62,7 +60,6 @@ impl<'a> AntiAffinity<'a> {
     }
 
     /// Whether only pods of the pod's own namespace can matter.
-    #[must_use]
     pub fn is_within_namespace(&self) -> bool {
         self.terms.iter().all(|term| {
             term.namespaces.is_none() && term.listed().iter().all(|name| name == namespace_of(self.pod))
@@ -129,7 +126,6 @@ impl Term<'_> {
 
 impl TakenDomains<'_> {
     /// Whether the node is in one of them.
-    #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
         let mut labels = node.metadata.labels.iter().flatten();
         !self.0.is_empty() && labels.any(|(key, value)| self.0.contains(&(key.as_str(), value.as_str())))

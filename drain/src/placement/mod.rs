@@ -57,7 +57,6 @@ pub struct Placement<'a> {
 
 impl<'a> Placement<'a> {
     /// Indexes the nodes, which are looked up for each pair of replicas.
-    #[must_use]
     pub fn new(nodes: &[&'a Node], closing: &[&'a str], pods: &'a [Pod], volumes: &'a Volumes) -> Self {
         let named = |node: &'a Node| (node.metadata.name.as_deref().unwrap_or_default(), node);
         Self {
@@ -139,7 +138,6 @@ impl<'a> Placement<'a> {
     }
 
     /// The node that the pod is bound to.
-    #[must_use]
     pub fn node_of(&self, pod: &Pod) -> Option<&Node> {
         self.nodes.get(node_name(pod)?).copied()
     }
@@ -170,7 +168,6 @@ pub fn claims(pod: &Pod) -> impl Iterator<Item = (String, String)> {
 }
 
 /// The name of the node that the pod is bound to.
-#[must_use]
 pub fn node_name(pod: &Pod) -> Option<&str> {
     pod.spec
         .as_ref()?
@@ -180,7 +177,6 @@ pub fn node_name(pod: &Pod) -> Option<&str> {
 }
 
 /// Whether the node is ready. One without a status is: caches drop the status of ready nodes.
-#[must_use]
 pub fn is_node_ready(node: &Node) -> bool {
     node.status.as_ref().is_none_or(|status| {
         let mut conditions = status.conditions.iter().flatten();
@@ -189,14 +185,12 @@ pub fn is_node_ready(node: &Node) -> bool {
 }
 
 /// Whether the pod tolerates the taint.
-#[must_use]
 pub fn tolerates(pod: &Pod, taint: &Taint) -> bool {
     let mut tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
     tolerations.any(|one| matches_taint(one, taint))
 }
 
 /// Whether one toleration matches the taint.
-#[must_use]
 pub fn matches_taint(one: &Toleration, taint: &Taint) -> bool {
     let [key, effect, operator, value, wanted] =
         [&one.key, &one.effect, &one.operator, &one.value, &taint.value]

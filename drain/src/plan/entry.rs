@@ -53,7 +53,6 @@ pub enum TargetedFrom {
 
 impl TargetedFrom {
     /// Whether the pod is to be evicted once its node's drain has reached the position `level`.
-    #[must_use]
     pub fn is_reached(&self, level: Option<&PlanPosition>) -> bool {
         match self {
             Self::Always => true,
@@ -65,7 +64,6 @@ impl TargetedFrom {
 /// An entry of a drain plan.
 #[derive(Debug, Clone)]
 pub struct PlanEntry {
-    /// Its position.
     pub position: PlanPosition,
     /// The entry as it appears in the API.
     pub wire: DrainPlanEntry,
@@ -115,7 +113,6 @@ impl PlanEntry {
 }
 
 /// The entries of a plan in order. Entries of unknown pod types are ignored.
-#[must_use]
 pub fn entries(plan: &[DrainPlanEntry]) -> Vec<PlanEntry> {
     let mut ordinals: HashMap<(usize, i32), usize> = HashMap::new();
     let mut entries = Vec::with_capacity(plan.len());

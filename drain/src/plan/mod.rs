@@ -52,7 +52,6 @@ pub enum CompletionWait {
 
 impl CompletionWait {
     /// When the drain stops waiting.
-    #[must_use]
     pub const fn until(self) -> Option<Timestamp> {
         match self {
             Self::Busy { until, .. } => Some(until),
@@ -61,7 +60,6 @@ impl CompletionWait {
     }
 
     /// The reason in the blocker for this wait.
-    #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
             Self::Busy { .. } => Reason::BusyPod,
@@ -70,7 +68,6 @@ impl CompletionWait {
     }
 
     /// The message in the blocker for this wait. The time comes first, since narrow screens cut off the end.
-    #[must_use]
     pub fn describe(self) -> String {
         match self {
             Self::Busy {
@@ -137,7 +134,6 @@ impl Default for DrainRules {
 
 impl DrainRules {
     /// The rules of a spec that may not have been stored yet. Adds the missing default plan entries, as drydock-apiserver would.
-    #[must_use]
     pub fn of(spec: &NodeMaintenanceSpec) -> Self {
         // Leave out the node selector, which no rule reads, and which may name thousands of nodes.
         let mut spec = NodeMaintenanceSpec {
@@ -169,7 +165,6 @@ impl DrainRules {
     }
 
     /// The rules of a maintenance. Unlike its spec alone, they know whether it is a shutdown's or a rollout's.
-    #[must_use]
     pub fn of_maintenance(maintenance: &NodeMaintenance) -> Self {
         let labels = maintenance.metadata.labels.as_ref();
         Self {
@@ -180,7 +175,6 @@ impl DrainRules {
     }
 
     /// The rules of a stored spec, to whose plan drydock-apiserver has already added the default entries.
-    #[must_use]
     pub fn of_stored(spec: NodeMaintenanceSpec) -> Self {
         let mut rules = Self {
             entries: entries(&spec.drain_plan),
@@ -208,13 +202,11 @@ impl DrainRules {
     }
 
     /// Whether the drain has a DaemonSet step and a Static step.
-    #[must_use]
     pub fn drains_daemon_sets(&self) -> bool {
         matches!(self.spec.daemon_set_pods, None | Some(DaemonSetPods::Drain))
     }
 
     /// Where the options of the maintenance of this name are changed.
-    #[must_use]
     pub fn options_owner<'a>(&'a self, maintenance: &'a str) -> OptionsOwner<'a> {
         let rollout = self.rollout.as_deref();
         rollout.map_or(OptionsOwner::Maintenance(maintenance), OptionsOwner::Rollout)
@@ -224,7 +216,6 @@ impl DrainRules {
     ///
     /// Without a timeout, a storage pod whose PDB waits for its clients would block for ever if a client is in a later entry. But
     /// whoever writes entries of their own has asked for an order.
-    #[must_use]
     pub fn entry_timeout_seconds(&self) -> Option<i32> {
         let is_default_plan = self.spec.drain_plan.iter().all(is_default_entry);
         let default = is_default_plan.then_some(ENTRY_TIMEOUT_SECONDS);
@@ -232,13 +223,11 @@ impl DrainRules {
     }
 
     /// Whether `spec.podSelector` can leave pods out.
-    #[must_use]
     pub fn is_selective(&self) -> bool {
         !self.selector.as_ref().is_some_and(Selector::is_everything)
     }
 
     /// What the maintenance does with the pod.
-    #[must_use]
     pub fn treat(&self, pod: &PodProfile<'_>) -> PodTreatment {
         if let Some(exemption) = self.exemption(pod) {
             return PodTreatment::Stay(exemption);
@@ -259,7 +248,6 @@ impl DrainRules {
     ///
     /// Always false for a static pod. The controller does wait for a static pod if a node agent stops it, or under
     /// `--static-pods=required`, but this function knows neither.
-    #[must_use]
     pub fn has_to_leave(&self, pod: &PodProfile<'_>, now: Timestamp) -> bool {
         self.must_remove(pod)
             && !pod.is(&PodType::Static)
@@ -267,13 +255,11 @@ impl DrainRules {
     }
 
     /// Whether the drain has to remove the pod: it either evicts the pod or is blocked by it.
-    #[must_use]
     pub fn must_remove(&self, pod: &PodProfile<'_>) -> bool {
         !matches!(self.treat(pod), PodTreatment::Stay(_))
     }
 
     /// When the drain stops waiting for a terminating pod; `None` if the pod is not terminating, or the wait has no limit.
-    #[must_use]
     pub fn waits_until(&self, pod: &PodProfile<'_>) -> Option<Timestamp> {
         after(
             pod.deleted?,
@@ -303,7 +289,6 @@ impl DrainRules {
     }
 
     /// Whether the drain lets busy pods finish.
-    #[must_use]
     pub fn waits_for_busy_pods(&self) -> bool {
         self.busy_pod_timeout() > 0
     }
@@ -318,7 +303,6 @@ impl DrainRules {
     }
 
     /// Until when a drain that began at `start` waits for this busy pod; `None` if the drain does not wait for busy pods.
-    #[must_use]
     pub fn busy_until(
         &self,
         do_not_evict: crate::pods::busy::DoNotEvict,
@@ -375,14 +359,12 @@ impl DrainRules {
 
 /// Whether a node agent has created the maintenance because its machine is shutting down. The machine goes down with or without
 /// its pods, so no option protects a pod on that node. An older agent sets only the annotation, and no option.
-#[must_use]
 pub fn is_shutdown(maintenance: &NodeMaintenance) -> bool {
     let mut annotations = maintenance.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(SHUTDOWN_ANNOTATION))
 }
 
 /// Whether this is one of the entries that drydock-apiserver adds to every plan.
-#[must_use]
 pub fn is_default_entry(entry: &DrainPlanEntry) -> bool {
     entry.pod_selector.is_none() && DEFAULT_PLAN_PRIORITIES.contains(&entry.pod_priority)
 }
@@ -451,7 +433,6 @@ fn escalation(spec: &NodeMaintenanceSpec, start: Timestamp) -> Option<Timestamp>
 }
 
 /// When an option in seconds that counts from `since` takes effect; `None` if it is not set.
-#[must_use]
 pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
     since.checked_add(SignedDuration::from_secs(seconds?.into())).ok()
 }
@@ -461,7 +442,6 @@ pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
 ///
 /// If one of the `plans` skips the pod because of Cluster API's drain label, `recorded` is ignored. It cannot be trusted to show
 /// that exclusion: the annotation may omit entries that are not reached yet, and may record an entry with another priority.
-#[must_use]
 pub fn targeted_from<'a>(
     pod: &PodProfile<'_>,
     recorded: &[PlanEntry],

@@ -31,7 +31,6 @@ pub enum OptionsOwner<'a> {
 
 impl Protection {
     /// The reason in the blocker for such a pod.
-    #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
             Self::Unmanaged => Reason::UnmanagedPod,
@@ -40,7 +39,6 @@ impl Protection {
     }
 
     /// The field of the maintenance's spec that forbids or allows the eviction.
-    #[must_use]
     pub const fn field(self) -> &'static str {
         match self {
             Self::Unmanaged => "unmanagedPods",
@@ -49,7 +47,6 @@ impl Protection {
     }
 
     /// The flag of the kubectl plugin that sets that field.
-    #[must_use]
     pub const fn flag(self) -> &'static str {
         match self {
             Self::Unmanaged => "--unmanaged-pods",
@@ -58,7 +55,6 @@ impl Protection {
     }
 
     /// The value of that field, if it is set.
-    #[must_use]
     pub const fn policy(self, spec: &NodeMaintenanceSpec) -> Option<&PodPolicy> {
         match self {
             Self::Unmanaged => spec.unmanaged_pods.as_ref(),
@@ -67,7 +63,6 @@ impl Protection {
     }
 
     /// Whether an annotation of the pod can end this protection. An explicit `Block` heeds none.
-    #[must_use]
     pub const fn heeds_annotations(self, spec: &NodeMaintenanceSpec) -> bool {
         matches!(
             (self, self.policy(spec)),
@@ -76,7 +71,6 @@ impl Protection {
     }
 
     /// Whether that field forbids the eviction of a pod like this one, before any exception.
-    #[must_use]
     pub fn covers(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>) -> bool {
         let (applies, is_declared) = match self {
             Self::Unmanaged => (!pod.has_controller, pod.is_safe_to_evict),
@@ -88,7 +82,6 @@ impl Protection {
     }
 
     /// What a protected pod would lose, and what its owner can do. `volumes` are the pod's undeclared emptyDir volumes.
-    #[must_use]
     pub fn describe(self, spec: &NodeMaintenanceSpec, volumes: &[String], lift: &ProtectionLift) -> String {
         let names = volumes.join(", ");
         let names = cut(&names, MAX_VOLUME_NAMES_BYTES);
@@ -119,7 +112,6 @@ impl Protection {
     ///
     /// A maintenance gets a patch that names its version, since the author of a `v1alpha1` manifest has no such field. A rollout
     /// gets none: its status cuts the messages of its nodes short.
-    #[must_use]
     pub fn advise(self, owner: OptionsOwner<'_>) -> String {
         let (flag, field) = (self.flag(), self.field());
         let alternative = match owner {

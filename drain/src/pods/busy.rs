@@ -28,7 +28,6 @@ pub struct DoNotEvict {
 }
 
 /// Whether a pod with this `restartPolicy` ends when its containers have succeeded.
-#[must_use]
 pub fn can_finish(restart_policy: Option<&str>) -> bool {
     matches!(restart_policy, Some("Never" | "OnFailure"))
 }
@@ -41,7 +40,6 @@ fn is_never_disrupted(pod: &ObjectMeta) -> bool {
 impl DoNotEvict {
     /// The pod's longest-lasting do-not-evict annotation or label; `None` for a terminating pod. Does not check whether the pod
     /// [can finish](can_finish). `started` is the pod's `status.startTime`.
-    #[must_use]
     pub fn of(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let annotation = pod.annotations.as_ref().and_then(|all| all.get(SAFE_TO_EVICT));
         let label = pod.labels.as_ref().and_then(|labels| labels.get(DRAIN_LABEL));
@@ -60,7 +58,6 @@ impl DoNotEvict {
     }
 
     /// Like [`Self::of`], but reads only the `do-not-disrupt` annotation, as Karpenter does.
-    #[must_use]
     pub fn for_karpenter(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let until = if is_never_disrupted(pod) {
             None
@@ -77,7 +74,6 @@ impl DoNotEvict {
     }
 
     /// Whether the annotation or label still applies at `now`.
-    #[must_use]
     pub fn lasts(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }

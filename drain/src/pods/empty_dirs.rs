@@ -41,7 +41,6 @@ pub struct EmptyDirs {
 
 impl EmptyDirs {
     /// A volume is disposable if the pod declares it so, if no container or sidecar can write to it, or if a mesh injected it.
-    #[must_use]
     pub fn of(pod: &Pod) -> Self {
         let has_any = names(pod).next().is_some();
         let mut undeclared = Vec::new();
@@ -57,7 +56,6 @@ impl EmptyDirs {
 }
 
 /// Whether the pod's owner has declared that nothing is lost with the pod.
-#[must_use]
 pub fn is_safe_to_evict(pod: &ObjectMeta) -> bool {
     annotation(pod, SAFE_TO_EVICT) == Some("true")
 }
@@ -66,7 +64,6 @@ pub fn is_safe_to_evict(pod: &ObjectMeta) -> bool {
 ///
 /// A volume that the pod lists as disposable is believed. [`is_safe_to_evict`] is not, since owners also set that annotation to get
 /// an autoscaler past a PDB, without a thought for their volumes.
-#[must_use]
 pub fn likely_content(pod: &Pod) -> Option<VolumeContent> {
     names(pod).next()?;
     Some(unlisted(pod).into_values().max().unwrap_or(VolumeContent::Cache))

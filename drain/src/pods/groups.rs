@@ -7,7 +7,6 @@ use serde_json::Value;
 pub const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 
 /// Whether the pods of a `PodGroup` with this spec may only be disrupted together. True for an unknown `disruptionMode`.
-#[must_use]
 pub fn is_disrupted_together(spec: &Value) -> bool {
     match spec.get("disruptionMode") {
         None | Some(Value::Null) => false,

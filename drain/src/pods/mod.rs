@@ -74,9 +74,7 @@ pub static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 pub struct PodProfile<'a> {
     /// The position of the pod's [`PodType`] in the order in which types are drained.
     pub pod_type: usize,
-    /// Its priority.
     pub priority: i32,
-    /// Its labels.
     pub labels: &'a BTreeMap<String, String>,
     /// Its `deletionTimestamp`.
     pub deleted: Option<Timestamp>,
@@ -108,7 +106,6 @@ pub struct PodProfile<'a> {
 
 impl<'a> PodProfile<'a> {
     /// The profile of a pod. The caller sets `is_protection_lifted`, which depends on other objects.
-    #[must_use]
     pub fn of(pod: &'a Pod) -> Self {
         let (metadata, spec) = (&pod.metadata, pod.spec.as_ref());
         let tolerations = spec
@@ -138,25 +135,21 @@ impl<'a> PodProfile<'a> {
     }
 
     /// Whether the pod's labels say that it belongs to a hook's Job. The hook is not looked up, since a cache of hooks could lag.
-    #[must_use]
     pub fn is_hook_job(&self) -> bool {
         self.is_of_job && self.labels.contains_key(evictionhook::NAME_LABEL)
     }
 
     /// Whether the pod's labels say that it belongs to the Job of a hook or of a NodeRollout.
-    #[must_use]
     pub fn is_job_of_drydock(&self) -> bool {
         self.is_hook_job() || (self.is_of_job && self.labels.contains_key(noderollout::UID_LABEL))
     }
 
     /// Whether the pod has not ended, and the do-not-evict annotation or label in `busy` is set and has not expired.
-    #[must_use]
     pub fn is_busy(&self, now: Timestamp) -> bool {
         !self.is_terminal && self.busy.is_some_and(|busy| busy.lasts(now))
     }
 
     /// Whether the pod has this type.
-    #[must_use]
     pub fn is(&self, pod_type: &PodType) -> bool {
         pod_type.rank() == Some(self.pod_type)
     }
@@ -192,7 +185,6 @@ fn busy(pod: &Pod) -> Option<DoNotEvict> {
 /// Whether an interceptor is assumed to belong to the pod's application, and so to be able to save the pod's data.
 ///
 /// True for hooks, and for any other interceptor that is not built into Drydock's controller, including the node agent's.
-#[must_use]
 pub fn is_application_interceptor(name: &str) -> bool {
     ![
         IMPERATIVE_EVICTION,
@@ -206,13 +198,11 @@ pub fn is_application_interceptor(name: &str) -> bool {
 }
 
 /// Whether a pod in this phase has ended: the phase is Succeeded or Failed.
-#[must_use]
 pub fn is_terminal(phase: Option<&str>) -> bool {
     matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 /// The reference to the owner that controls a pod.
-#[must_use]
 pub fn controller(pod: &ObjectMeta) -> Option<&OwnerReference> {
     let mut owners = pod.owner_references.iter().flatten();
     owners.find(|owner| owner.controller == Some(true))
@@ -220,7 +210,6 @@ pub fn controller(pod: &ObjectMeta) -> Option<&OwnerReference> {
 
 /// The kind and name of the pod's workload, which is normally its controller. For the ReplicaSet `web-HASH`, where `HASH` is the
 /// pod's template hash, it is the Deployment or Argo Rollout `web`.
-#[must_use]
 pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
     let owner = controller(pod).filter(|owner| owner.kind != "Node")?;
     let own = (owner.kind.as_str(), owner.name.as_str());
@@ -241,7 +230,6 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
 ///
 /// See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go> and
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
-#[must_use]
 pub fn is_static(pod: &ObjectMeta) -> bool {
     pod.annotations
         .iter()
@@ -249,13 +237,11 @@ pub fn is_static(pod: &ObjectMeta) -> bool {
 }
 
 /// Whether a DaemonSet controls the pod.
-#[must_use]
 pub fn is_daemon_set_pod(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| owner.kind == "DaemonSet")
 }
 
 /// The pod's type in a drain plan.
-#[must_use]
 pub fn pod_type(pod: &ObjectMeta) -> PodType {
     if is_static(pod) {
         PodType::Static
@@ -268,7 +254,6 @@ pub fn pod_type(pod: &ObjectMeta) -> PodType {
 
 /// Whether a DaemonSet controls the pod and would recreate it despite the drain taint. NodeMaintenances do not evict such a pod,
 /// unless the [scheduling gate](crate::pods::scheduling_gate) is enabled and the pod has opted in to it.
-#[must_use]
 pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) -> bool {
     pod_type(pod) == PodType::DaemonSet && tolerations.iter().any(tolerates_drain_taint)
 }
@@ -301,7 +286,6 @@ impl fmt::Display for CordonBypass {
 ///
 /// `None` for static pods and pods without a controller. Also `None` for DaemonSet pods, which a drain keeps away with the drain
 /// taint instead of the cordon.
-#[must_use]
 pub fn cordon_bypass(pod: &ObjectMeta, tolerations: &[Toleration], names_node: bool) -> Option<CordonBypass> {
     if controller(pod).is_none() || pod_type(pod) != PodType::Default {
         return None;
@@ -317,13 +301,11 @@ pub fn cordon_bypass(pod: &ObjectMeta, tolerations: &[Toleration], names_node: b
 }
 
 /// Whether the toleration tolerates the drain taint.
-#[must_use]
 pub fn tolerates_drain_taint(toleration: &Toleration) -> bool {
     tolerates(toleration, DRAIN_TAINT, DRAIN_TAINT_EFFECT)
 }
 
 /// Whether the toleration tolerates the taint of unschedulable nodes.
-#[must_use]
 pub fn tolerates_cordon(toleration: &Toleration) -> bool {
     tolerates(toleration, UNSCHEDULABLE_TAINT, "NoSchedule")
 }

@@ -14,14 +14,12 @@ pub const DNS_NAMESPACE: &str = "kube-system";
 pub const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
 
 /// Whether a pod *in Drydock's namespace* with these labels is Drydock's. `selector` is that of the server's Service.
-#[must_use]
 pub fn is_own(labels: &BTreeMap<String, String>, selector: &BTreeMap<String, String>) -> bool {
     labels.get(PART_OF.0).is_some_and(|value| value == PART_OF.1)
         || (!selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value)))
 }
 
 /// Whether the pod is a server that stores in etcd, which it finds by DNS. Cluster DNS then counts among the own pods.
-#[must_use]
 pub fn needs_dns(pod: &Pod) -> bool {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut variables = containers.clone().flat_map(|one| one.env.iter().flatten());
@@ -45,7 +43,6 @@ pub enum Verdict {
 ///
 /// A pod that cannot run elsewhere goes only if it has at least two other replicas, all of them ready. So at most one
 /// replica is ever out of service, which keeps the quorum of etcd and satisfies a PDB with `maxUnavailable: 1`.
-#[must_use]
 pub fn verdict(pod: &Pod, placement: &Placement<'_>) -> Verdict {
     let replicas = || other_replicas(pod, placement.pods);
     let (changing, lost): (Vec<&Pod>, Vec<&Pod>) = replicas()
@@ -86,7 +83,6 @@ fn workload(pod: &Pod) -> [Option<&str>; 3] {
 }
 
 /// Whether the pod is ready, not terminating, and on a node that is ready.
-#[must_use]
 pub fn is_serving(pod: &Pod, placement: &Placement<'_>) -> bool {
     let mut conditions = pod
         .status

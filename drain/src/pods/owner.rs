@@ -12,7 +12,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 /// further kind needs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReplicaSetOwner {
-    /// A Deployment.
     #[default]
     Deployment,
     /// A Rollout of Argo.
@@ -24,13 +23,11 @@ impl ReplicaSetOwner {
     const ALL: [Self; 2] = [Self::Deployment, Self::Rollout];
 
     /// The variant for this `kind`, such as `Rollout`, without a check of the API group.
-    #[must_use]
     pub fn named(kind: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|owner| owner.kind() == kind)
     }
 
     /// The kind that a reference points to.
-    #[must_use]
     pub fn of(reference: &OwnerReference) -> Option<Self> {
         Self::named(&reference.kind).filter(|owner| owner.api_version() == reference.api_version)
     }
@@ -47,7 +44,6 @@ impl ReplicaSetOwner {
 
     /// The key and the value of the label with the hash of the pod's template. Pods that share both were created from the same
     /// template.
-    #[must_use]
     pub fn template_label(pod: &ObjectMeta) -> Option<(&'static str, &str)> {
         let (owner, hash) = Self::by_hash(|key| Some(pod.labels.as_ref()?.get(key)?.as_str())).next()?;
         Some((owner.hash_label(), hash))
@@ -68,7 +64,6 @@ impl ReplicaSetOwner {
 
     /// Whether an update can run several ReplicaSets side by side for days, with more pods in all than `spec.replicas`. Only
     /// each ReplicaSet then says how many pods there should be, and a surge does not wait for the update to finish.
-    #[must_use]
     pub const fn updates_in_steps(self) -> bool {
         match self {
             Self::Deployment => false,
@@ -78,7 +73,6 @@ impl ReplicaSetOwner {
 
     /// Whether a PDB [counts the replicas twice](crate::surge::DoubleCount) while a pod is detached. Kubernetes resolves only a
     /// Deployment's ReplicaSets to their owner.
-    #[must_use]
     pub const fn is_counted_twice(self) -> bool {
         match self {
             Self::Deployment => false,

@@ -14,32 +14,24 @@ const DO_NOT_EVICT_ANNOTATIONS: [(&str, &str); 3] = [
     ("karpenter.sh/do-not-evict", "true"),
 ];
 
-/// The name of a pod.
-#[must_use]
 pub fn name(pod: &Pod) -> &str {
     pod.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// The namespace of a pod.
-#[must_use]
 pub fn namespace(pod: &Pod) -> &str {
     pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
-/// The UID of a pod.
-#[must_use]
 pub fn uid(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 /// `NAMESPACE/NAME`.
-#[must_use]
 pub fn full_name(pod: &Pod) -> String {
     format!("{}/{}", namespace(pod), name(pod))
 }
 
 /// The node that a pod runs on; empty before it is scheduled.
-#[must_use]
 pub fn node(pod: &Pod) -> &str {
     pod.spec
         .as_ref()
@@ -47,8 +39,6 @@ pub fn node(pod: &Pod) -> &str {
         .unwrap_or_default()
 }
 
-/// The phase of a pod.
-#[must_use]
 pub fn phase(pod: &Pod) -> &str {
     pod.status
         .as_ref()
@@ -57,13 +47,11 @@ pub fn phase(pod: &Pod) -> &str {
 }
 
 /// The value of an annotation.
-#[must_use]
 pub fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
     pod.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// The value of a label.
-#[must_use]
 pub fn label<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
     pod.metadata.labels.as_ref()?.get(key).map(String::as_str)
 }
@@ -101,14 +89,12 @@ pub fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
 }
 
 /// Whether the pod is ready and not terminating.
-#[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none()
         && condition(pod, "Ready").is_some_and(|one| one.status == "True")
 }
 
 /// Whether the pod has ended: phase Succeeded or Failed.
-#[must_use]
 pub fn is_terminal(pod: &Pod) -> bool {
     pods::is_terminal(Some(phase(pod)))
 }
@@ -121,13 +107,11 @@ pub fn unschedulable(pod: &Pod) -> Option<&str> {
 
 /// The pod's workload as `kubectl` names it: `deployment/web`. The text is untrusted, since whoever creates a pod chooses its
 /// owner.
-#[must_use]
 pub fn workload(pod: &Pod) -> Option<String> {
     workload_of(&pod.metadata)
 }
 
 /// Like [`workload`], for a pod's metadata.
-#[must_use]
 pub fn workload_of(pod: &ObjectMeta) -> Option<String> {
     pods::workload(pod).map(|(kind, name)| format!("{}/{}", truncated(kind).to_lowercase(), truncated(name)))
 }
@@ -151,7 +135,6 @@ pub fn cordon_bypass(pod: &Pod) -> Option<CordonBypass> {
 
 /// The pod's annotations that tell node autoscalers not to evict it, as `KEY=VALUE`. Omits a `do-not-disrupt` annotation whose
 /// value is a duration.
-#[must_use]
 pub fn do_not_evict_annotations(pod: &Pod) -> Vec<String> {
     DO_NOT_EVICT_ANNOTATIONS
         .iter()

@@ -9,7 +9,6 @@ const LONGEST_LAG: SignedDuration = SignedDuration::from_mins(1);
 
 /// Whether the request ended as `Evicted` too long ago for a stale cache to explain a live pod. If the pod is alive, a restore
 /// has brought it back.
-#[must_use]
 pub fn was_evicted_long_ago(request: &EvictionRequest, now: Timestamp) -> bool {
     let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
     conditions.any(|one| {

@@ -20,7 +20,6 @@ pub const LEASE_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/daemonse
 pub const UNBOUND: &str = "spec.nodeName=";
 
 /// Whether the pod is labeled as a part of Drydock. Such a pod never gets the gate.
-#[must_use]
 pub fn is_exempt(pod: &ObjectMeta) -> bool {
     let label = pod.labels.as_ref().and_then(|all| all.get(PART_OF.0));
     label.is_some_and(|value| value == PART_OF.1)
@@ -34,20 +33,17 @@ fn annotation(pod: &ObjectMeta) -> Option<&str> {
 }
 
 /// Whether the pod has opted in by [`DRAIN_ANNOTATION`]. Always false for a pod that [`is_exempt`].
-#[must_use]
 pub fn has_opted_in(pod: &ObjectMeta) -> bool {
     annotation(pod) == Some("true") && !is_exempt(pod)
 }
 
 /// The value of [`DRAIN_ANNOTATION`], if it is neither `true` nor `false`.
-#[must_use]
 pub fn invalid_annotation(pod: &ObjectMeta) -> Option<&str> {
     annotation(pod).filter(|value| !["true", "false"].contains(value))
 }
 
 /// The node for which the DaemonSet controller created a pod, read from the `terms` of the pod's required node affinity. See
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/daemon/util/daemonset_util.go>.
-#[must_use]
 pub fn pinned_node(terms: &[NodeSelectorTerm]) -> Option<&str> {
     let mut fields = terms.iter().flat_map(|term| term.match_fields.iter().flatten());
     let field = fields.find(|field| field.key == "metadata.name" && field.operator == "In")?;
@@ -58,7 +54,6 @@ pub fn pinned_node(terms: &[NodeSelectorTerm]) -> Option<&str> {
 }
 
 /// Whether the pod has the gate.
-#[must_use]
 pub fn is_gated(pod: &Pod) -> bool {
     let mut gates = pod
         .spec
@@ -68,7 +63,6 @@ pub fn is_gated(pod: &Pod) -> bool {
 }
 
 /// Whether the gate keeps the pod off this node.
-#[must_use]
 pub fn keeps_off(pod: &Pod, node: &str) -> bool {
     fn pinned(affinity: &Affinity) -> Option<&str> {
         let nodes = affinity.node_affinity.as_ref()?;
@@ -82,7 +76,6 @@ pub fn keeps_off(pod: &Pod, node: &str) -> bool {
 }
 
 /// The strategic merge patch that removes Drydock's gate and keeps the pod's other gates. Repeating it is harmless.
-#[must_use]
 pub fn removal() -> Value {
     json!({"spec": {"schedulingGates": [{"name": GATE, "$patch": "delete"}]}})
 }

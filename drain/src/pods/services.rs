@@ -14,20 +14,15 @@ type Labels = BTreeMap<String, String>;
 /// What the rule reads of a pod.
 #[derive(Debug, Clone, Copy)]
 pub struct LabeledPod<'a> {
-    /// Its namespace.
     pub namespace: &'a str,
-    /// Its name.
     pub name: &'a str,
-    /// Its labels.
     pub labels: &'a Labels,
 }
 
 /// A Service whose clients notice when it has no ready endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CountedService {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// Its selector, which is not empty.
     pub selector: Labels,
@@ -35,7 +30,6 @@ pub struct CountedService {
 
 impl CountedService {
     /// `None` for a Service that is headless, that selects no pods, or that is Drydock's own.
-    #[must_use]
     pub fn of(service: &Service) -> Option<Self> {
         let (spec, name) = (service.spec.as_ref()?, service.metadata.name.as_ref()?);
         let selector = spec.selector.as_ref().filter(|all| !all.is_empty())?;
@@ -56,7 +50,6 @@ impl CountedService {
     }
 
     /// Whether a pod with this namespace and these labels is an endpoint, ready or not.
-    #[must_use]
     pub fn selects(&self, namespace: &str, labels: &Labels) -> bool {
         self.namespace == namespace
             && self

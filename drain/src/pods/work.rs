@@ -27,7 +27,6 @@ pub enum ContainerActivity {
 
 impl ContainerActivity {
     /// Derives the state from a pod's phase, and from the states of its init containers and its other containers, each in order.
-    #[must_use]
     pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
         if main.iter().any(|state| is_running(state)) {
             return Self::Running;
@@ -53,7 +52,6 @@ impl ContainerActivity {
 
     /// Limits a pod's do-not-evict protection: a starting pod stays protected only until a timeout, and a stuck pod is not
     /// protected. `started` is when the kubelet accepted the pod, or else when the pod was created.
-    #[must_use]
     pub fn limit(self, do_not_evict: DoNotEvict, started: Option<Timestamp>) -> Option<DoNotEvict> {
         match self {
             Self::Running => Some(do_not_evict),
@@ -82,7 +80,6 @@ fn is_stuck(state: &ContainerState) -> bool {
 
 /// Whether a container has vanished without a recorded exit, as in a reboot. containerd reports that as `Unknown`, and the
 /// kubelet as `ContainerStatusUnknown`.
-#[must_use]
 pub fn is_lost(state: &ContainerState) -> bool {
     let reason = state.terminated.as_ref().and_then(|end| end.reason.as_deref());
     matches!(reason, Some("Unknown" | "ContainerStatusUnknown"))
@@ -92,7 +89,6 @@ pub fn is_lost(state: &ContainerState) -> bool {
 ///
 /// The kubelet has three reasons for an ordinary wait, and otherwise reports the error of the container's last start. See
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/kubelet/kubelet_pods.go>.
-#[must_use]
 pub fn stuck_reason(state: &ContainerState) -> Option<&str> {
     let reason = state.waiting.as_ref()?.reason.as_deref()?;
     let is_ordinary = matches!(

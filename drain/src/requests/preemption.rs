@@ -13,7 +13,6 @@ pub const PREEMPTION_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/pre
 pub const WAIT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption-wait";
 
 /// The node that the scheduler has nominated for a pod that is not bound yet.
-#[must_use]
 pub fn nominated_node(pod: &Pod) -> Option<&str> {
     let node = pod.status.as_ref()?.nominated_node_name.as_deref()?;
     (!node.is_empty() && pod_fields::node(pod).is_empty()).then_some(node)
@@ -28,7 +27,6 @@ pub struct Preemption {
     pub namespace: String,
     /// Its name. Empty if the namespace is.
     pub name: String,
-    /// Its UID.
     pub uid: String,
     /// When the preemptor began to wait for this victim.
     pub since: Timestamp,
@@ -42,7 +40,6 @@ pub struct Preemption {
 
 impl Preemption {
     /// What the request records. An annotation that cannot be parsed counts as absent.
-    #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
         let text = request
             .metadata
@@ -53,7 +50,6 @@ impl Preemption {
     }
 
     /// The preemptor, as a phrase.
-    #[must_use]
     pub fn preemptor(&self) -> String {
         if self.name.is_empty() {
             return "a pod of another namespace".to_owned();

@@ -59,13 +59,11 @@ pub struct RequestLabels {
 
 impl RequestLabels {
     /// Leaves out the labels with these key prefixes, in addition to the tracking labels.
-    #[must_use]
     pub const fn excluding(excluded: Vec<String>) -> Self {
         Self { excluded }
     }
 
     /// The labels for a request whose pod has `labels`.
-    #[must_use]
     pub fn of_pod(&self, labels: &Labels) -> Labels {
         labels
             .iter()
@@ -76,7 +74,6 @@ impl RequestLabels {
     }
 
     /// The labels to set on a request, because they are missing or differ from its pod's.
-    #[must_use]
     pub fn changes(&self, pod: &Labels, request: Option<&Labels>) -> LabelChanges {
         self.of_pod(pod)
             .into_iter()
@@ -86,7 +83,6 @@ impl RequestLabels {
     }
 
     /// The keys of the request's labels that `of_pod` does not return for the pod's current labels.
-    #[must_use]
     pub fn extra(&self, pod: &Labels, request: Option<&Labels>) -> BTreeSet<String> {
         let keys = request.into_iter().flat_map(BTreeMap::keys);
         let wanted = self.of_pod(pod);
@@ -102,19 +98,16 @@ impl RequestLabels {
 }
 
 /// The annotations that Drydock puts on every request.
-#[must_use]
 pub fn annotations() -> BTreeMap<String, String> {
     missing_annotations(None)
 }
 
 /// Whether this is the key of an annotation that Drydock puts on every request.
-#[must_use]
 pub fn is_annotation(key: &str) -> bool {
     ANNOTATIONS.iter().any(|(known, _)| *known == key)
 }
 
 /// Drydock's annotations whose keys are not in `present`. A value that somebody else has set is thus kept.
-#[must_use]
 pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeMap<String, String> {
     let is_missing = |key: &str| present.is_none_or(|present| !present.contains_key(key));
     ANNOTATIONS
@@ -126,7 +119,6 @@ pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeM
 
 /// Whether the plugin or one of the controller's `MANAGERS` has ever requested this eviction. They write requests by server-side
 /// apply, and a field manager still owns `spec.target` after it has withdrawn as a requester.
-#[must_use]
 pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
     managers
         .iter()
@@ -136,7 +128,6 @@ pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
 }
 
 /// The keys of the labels that, according to `managedFields`, only the controller's `MANAGERS` own.
-#[must_use]
 pub fn set_by_us_alone(managers: &[ManagedFieldsEntry]) -> BTreeSet<String> {
     let keys = |is_ours: bool| -> BTreeSet<String> {
         managers

@@ -19,14 +19,12 @@ pub fn no_execute(node: &Node) -> impl Iterator<Item = &Taint> {
 }
 
 /// Whether a toleration has `tolerationSeconds`. Tolerations of the [`OUTAGE_TAINTS`], which nearly every pod has, do not count.
-#[must_use]
 pub fn is_limited(toleration: &Toleration) -> bool {
     let key = toleration.key.as_deref().unwrap_or_default();
     toleration.toleration_seconds.is_some() && !OUTAGE_TAINTS.contains(&key)
 }
 
 /// The key of the taint that caused this EvictionRequest, from its [`TAINT_ANNOTATION`].
-#[must_use]
 pub fn requested_taint_key(request: &EvictionRequest) -> Option<String> {
     let annotations = request.metadata.annotations.as_ref()?;
     let annotation: Value = serde_json::from_str(annotations.get(TAINT_ANNOTATION)?).ok()?;

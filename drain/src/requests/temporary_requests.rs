@@ -23,9 +23,7 @@ const MAX_USER_BYTES: usize = 253;
 /// The pod whose eviction is requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodToRequest {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// Its UID, which is the name of the request.
     pub uid: String,
@@ -35,7 +33,6 @@ pub struct PodToRequest {
 
 impl PodToRequest {
     /// The pod with this metadata.
-    #[must_use]
     pub fn of(pod: &ObjectMeta, rules: &RequestLabels) -> Self {
         Self {
             labels: rules.of_pod(pod.labels.as_ref().unwrap_or(&BTreeMap::new())),
@@ -47,7 +44,6 @@ impl PodToRequest {
 
     /// The manifest for a server-side apply of the pod's request. It has only the fields that one requester owns. `metadata`
     /// supplies further metadata fields, such as a `resourceVersion` as a precondition.
-    #[must_use]
     pub fn manifest(
         &self,
         mut metadata: Map<String, Value>,
@@ -74,7 +70,6 @@ impl PodToRequest {
 
     /// Completes a [manifest](Self::manifest) with the request's labels, and with the annotations that keep Argo CD from pruning
     /// the request.
-    #[must_use]
     pub fn labeled(&self, mut manifest: Value) -> Value {
         let Some(Value::Object(metadata)) = manifest.get_mut("metadata") else {
             return manifest;
@@ -117,13 +112,11 @@ pub struct EvictionAttempt {
 
 impl EvictionAttempt {
     /// The record of a user's attempt at `now`, which expires after `lifetime`.
-    #[must_use]
     pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
         Self::until(user, now.checked_add(lifetime).unwrap_or(Timestamp::MAX))
     }
 
     /// The record of a user's attempt, which expires at `until`.
-    #[must_use]
     pub fn until(user: &str, until: Timestamp) -> Self {
         Self {
             user: recorded_name(user).to_owned(),
@@ -138,7 +131,6 @@ impl EvictionAttempt {
     }
 
     /// The entry for the request's `spec.requesters`, under the name `requester`.
-    #[must_use]
     pub fn entry(&self, requester: &str) -> Requester {
         Requester {
             grace_period_seconds: self.grace_period_seconds,
@@ -150,14 +142,12 @@ impl EvictionAttempt {
 
     /// Whether at least two thirds of `lifetime` remain before this record expires. The bridge does not rewrite such a record
     /// merely to extend it, so that frequent retries cause few writes.
-    #[must_use]
     pub fn is_fresh(&self, now: Timestamp, lifetime: Duration) -> bool {
         self.until.duration_since(now).as_secs_f64() * 3.0 >= lifetime.as_secs_f64() * 2.0
     }
 }
 
 /// The name of a user, truncated to the length that is recorded.
-#[must_use]
 pub fn recorded_name(user: &str) -> &str {
     user.get(..user.floor_char_boundary(MAX_USER_BYTES))
         .unwrap_or_default()

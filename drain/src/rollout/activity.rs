@@ -68,7 +68,6 @@ pub struct NodeActivity<'a> {
 
 impl<'a> NodeActivity<'a> {
     /// Collects the activity of all rollouts and maintenances.
-    #[must_use]
     pub fn of(rollouts: &[&'a NodeRollout], maintenances: &[&NodeMaintenance], nodes: &[&'a Node]) -> Self {
         let mut activity = Self::default();
         for rollout in rollouts {
@@ -118,14 +117,12 @@ impl<'a> NodeActivity<'a> {
     }
 
     /// Whether a maintenance has cordoned the node, or is about to.
-    #[must_use]
     pub fn is_under_maintenance(&self, node: &Node) -> bool {
         crate::maintenance::node_record::is_under_maintenance(node)
             || self.about_to_cordon.contains(name_of(node))
     }
 
     /// Why the node is unavailable; `None` if it is in service.
-    #[must_use]
     pub fn unavailable(&self, node: &Node) -> Option<UnavailableReason<'a>> {
         let is_cordoned = is_cordoned(node);
         if let Some(slot) = self.slots.get(name_of(node)) {

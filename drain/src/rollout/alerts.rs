@@ -10,7 +10,6 @@ pub const OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*|DrydockDrainStuck
 const RELEASED_OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*""#;
 
 /// Updates a query that an earlier plugin stored, so that it also ignores the alerts that were added since.
-#[must_use]
 pub fn with_current_exclusions(query: &str) -> String {
     query.replace(RELEASED_OTHER_ALERTS, OTHER_ALERTS)
 }

@@ -13,9 +13,7 @@ use crate::pods;
 /// A pod that a PDB selects.
 #[derive(Debug, Clone, Copy)]
 pub struct PdbPod<'a> {
-    /// Its metadata.
     pub metadata: &'a ObjectMeta,
-    /// Its node.
     pub node: Option<&'a str>,
     /// Its health, as the eviction API judges it.
     pub health: EvictionHealth,

@@ -21,7 +21,6 @@ pub enum PodProgress {
 impl PodProgress {
     /// Derives the progress from a pod's phase, and from the states of its init containers and its other containers, each in
     /// order.
-    #[must_use]
     pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
         if pods::is_terminal(phase) {
             // A kubelet also reports a pod as Failed that was deleted before its start, but with no time of a container's start.
@@ -57,7 +56,6 @@ impl PodProgress {
     }
 
     /// The progress of a whole pod.
-    #[must_use]
     pub fn of_pod(pod: &Pod) -> Self {
         let Some(status) = &pod.status else {
             return Self::Unstarted;

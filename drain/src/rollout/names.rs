@@ -4,7 +4,6 @@
 const NAMES_PER_ITEM: usize = 50;
 
 /// Writes sorted names as items such as `pool-{1,2}.example`. No name may contain a brace or a comma, and no node's name does.
-#[must_use]
 pub fn pack(sorted: &[&str]) -> Vec<String> {
     sorted.chunks(NAMES_PER_ITEM).map(item).collect()
 }

@@ -32,7 +32,6 @@ pub struct RolloutNodeMetadata<'a> {
 
 impl<'a> RolloutNodeMetadata<'a> {
     /// Reads the rollouts' taint and annotations from the node.
-    #[must_use]
     pub fn of(node: &'a Node) -> Self {
         Self {
             is_pending: taints(node).any(|taint| taint.key == PENDING_TAINT),
@@ -45,14 +44,12 @@ impl<'a> RolloutNodeMetadata<'a> {
     }
 
     /// Whether the rollout of this UID is done with the node.
-    #[must_use]
     pub fn is_done(node: &Node, rollout: &str) -> bool {
         finished(node).any(|uid| uid == rollout)
     }
 
     /// The merge patch that gives the node this taint and these annotations, or `None` if the node has them already. The patch
     /// has the node's resource version as a precondition.
-    #[must_use]
     pub fn patch(&self, node: &Node) -> Option<Value> {
         let current = RolloutNodeMetadata::of(node);
         if current == *self {

@@ -75,7 +75,6 @@ pub fn path(target: &GateObjects) -> Result<String, String> {
 
 /// Why the gate of this name is closed for these objects; `None` if it is open. Blocks the thread while it evaluates the CEL
 /// expression.
-#[must_use]
 pub fn check(gates: &Gates, gate: &str, target: &GateObjects, objects: &[Value]) -> Option<String> {
     if objects.is_empty() {
         return Some(format!("Gate {gate:?} finds no {}.", describe(target)));
@@ -91,7 +90,6 @@ pub fn check(gates: &Gates, gate: &str, target: &GateObjects, objects: &[Value])
 }
 
 /// The selected objects in words, such as `configmaps named freeze in namespace ops`.
-#[must_use]
 pub fn describe(target: &GateObjects) -> String {
     let mut words = vec![target.resource.as_str()];
     if !target.name.is_empty() {

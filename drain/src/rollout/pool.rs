@@ -30,7 +30,6 @@ const CONTROL_PLANE_LABELS: [&str; 4] = [
 /// The nodes of one rollout.
 #[derive(Debug, Clone)]
 pub struct RolloutPool<'a> {
-    /// The rollout.
     pub rollout: &'a NodeRollout,
     /// Its members, unordered. A deleted node is among them only while it is in `status.nodes`.
     pub members: Vec<RolloutMember<'a>>,
@@ -44,9 +43,7 @@ pub struct RolloutPool<'a> {
 /// A node that a rollout has worked on, is working on, will work on, or skips.
 #[derive(Debug, Clone)]
 pub struct RolloutMember<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// Its phase.
     pub phase: Phase,
     /// The Node; `None` if it has been deleted.
     pub node: Option<&'a Node>,
@@ -81,7 +78,6 @@ pub struct MemberRank {
 
 impl MemberRank {
     /// The rank of a waiting member. `windows` are the [`RolloutPool::first_windows`].
-    #[must_use]
     pub fn of(
         member: &RolloutMember<'_>,
         own: &OwnNodes,
@@ -103,7 +99,6 @@ impl MemberRank {
 }
 
 /// Whether the node has a role of the control plane, which includes etcd.
-#[must_use]
 pub fn is_control_plane(node: &Node) -> bool {
     let mut labels = node.metadata.labels.iter();
     labels.any(|all| CONTROL_PLANE_LABELS.iter().any(|key| all.contains_key(*key)))
@@ -112,7 +107,6 @@ pub fn is_control_plane(node: &Node) -> bool {
 impl<'a> RolloutPool<'a> {
     /// Finds the members among all nodes. A node that is in `status.nodes`, or is annotated as done, stays a member even if it
     /// stops matching the selector.
-    #[must_use]
     pub fn of(rollout: &'a NodeRollout, nodes: &[&'a Node]) -> Self {
         let selection = NodeSelection::of(rollout.spec.node_selector.as_ref());
         let uid = rollout.metadata.uid.as_deref().unwrap_or_default();
@@ -173,13 +167,11 @@ impl<'a> RolloutPool<'a> {
     }
 
     /// `maxUnavailable` as a number.
-    #[must_use]
     pub fn limit(&self) -> usize {
         max_unavailable(self.rollout.spec.max_unavailable.as_ref(), self.selected.len()).unwrap_or(1)
     }
 
     /// The member's zone. Empty if the rollout has no topology key, or the member's Node is deleted or lacks that label.
-    #[must_use]
     pub fn zone(&self, member: &RolloutMember<'a>) -> &'a str {
         let key = Some(&self.rollout.spec.topology_key).filter(|key| !key.is_empty());
         let value = key.and_then(|key| member.node?.metadata.labels.as_ref()?.get(key));
@@ -187,7 +179,6 @@ impl<'a> RolloutPool<'a> {
     }
 
     /// Whether the member waits for its start: it is pending, or has failed and is to be retried.
-    #[must_use]
     pub fn is_waiting(&self, member: &RolloutMember<'_>) -> bool {
         let is_retried = member.entry.is_some_and(|entry| is_retried(self.rollout, entry));
         member.phase == Phase::Pending || (is_retried && member.node.is_some())
@@ -199,7 +190,6 @@ impl<'a> RolloutPool<'a> {
     /// Nodes that are retried get the earliest of these times, so that they stay at the front. So do control plane nodes that run
     /// no server, because they must be upgraded before the workers. A rollout that only reboots changes no Kubernetes version, so
     /// its control plane nodes get no such priority.
-    #[must_use]
     pub fn first_windows(&self, own: &OwnNodes) -> HashMap<&'a str, Timestamp> {
         let spec = &self.rollout.spec;
         let Some(trigger) = spec.trigger.as_ref().filter(|_| !spec.windows.is_empty()) else {
@@ -239,7 +229,6 @@ impl<'a> RolloutPool<'a> {
     ///
     /// Among nodes that still tie, [`PostponedNodes`] come last. A node in `busy` or `last` also puts its zone behind the zones
     /// with which it would tie. The nodes in `protected` follow all zones, and do not count for the order of their own.
-    #[must_use]
     pub fn order(&self, own: &OwnNodes, postponed: &PostponedNodes) -> Vec<&RolloutMember<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
         let windows = self.first_windows(own);
@@ -283,7 +272,6 @@ impl<'a> RolloutPool<'a> {
 
     /// The names of the nodes that are skipped, or that the rollout has left drained for good. They do not count against
     /// `maxUnavailable`, unless they are active in some rollout.
-    #[must_use]
     pub fn exempt(&self) -> HashSet<&'a str> {
         let is_retiring = until(self.rollout) == Some(Until::Drained);
         let members = self.members.iter();
@@ -293,7 +281,6 @@ impl<'a> RolloutPool<'a> {
     }
 
     /// The nodes that count against `maxUnavailable`, by name.
-    #[must_use]
     pub fn unavailable(&self, activity: &NodeActivity<'a>) -> BTreeMap<&'a str, UnavailableReason<'a>> {
         let selected = self.selected.iter().copied();
         let mut all: BTreeMap<_, _> = selected
@@ -324,7 +311,6 @@ impl<'a> RolloutPool<'a> {
 
 impl RolloutMember<'_> {
     /// Whether the node is in the phase `Draining`, `Acting` or `Verifying`.
-    #[must_use]
     pub fn is_active(&self) -> bool {
         self.entry.is_some() && self.phase != Phase::Failed
     }

@@ -35,14 +35,12 @@ pub struct PostponedNodes {
 
 /// Whether the pod has a PVC or belongs to a StatefulSet, so that its replacement usually cannot start first. False for DaemonSet
 /// pods and static pods, which do not move.
-#[must_use]
 pub fn is_stateful(pod: &ObjectMeta, has_claim: bool) -> bool {
     let is_member = pods::controller(pod).is_some_and(|owner| owner.kind == "StatefulSet");
     (has_claim || is_member) && !pods::is_daemon_set_pod(pod) && !pods::is_static(pod)
 }
 
 /// Whether the rollout's drains wait for busy pods. If they do not, busy pods do not change the order of the nodes.
-#[must_use]
 pub fn waits_for_busy_pods(rollout: &NodeRollout) -> bool {
     rollout.spec.template.busy_pod_timeout_seconds != Some(0)
 }
@@ -53,13 +51,11 @@ pub struct LastPods<'a>(BTreeMap<&'a str, Vec<Arc<Selection>>>);
 
 impl<'a> LastPods<'a> {
     /// Compiles the hooks' selectors. An invalid hook is ignored.
-    #[must_use]
     pub fn of(hooks: impl IntoIterator<Item = &'a EvictionHook>) -> Self {
         Self::compiled_by(hooks, |hook| Selection::of(hook).ok().map(Arc::new))
     }
 
     /// Like [`Self::of`], for a caller that caches compiled selectors.
-    #[must_use]
     pub fn compiled_by(
         hooks: impl IntoIterator<Item = &'a EvictionHook>,
         compile: impl Fn(&EvictionHook) -> Option<Arc<Selection>>,
@@ -80,7 +76,6 @@ impl<'a> LastPods<'a> {
     }
 
     /// Whether a hook's `group.last` selects a pod with these labels.
-    #[must_use]
     pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
         let mut hooks = self.0.get(namespace).into_iter().flatten();
         hooks.any(|hook| hook.selects(labels) && hook.is_last(labels))

@@ -15,46 +15,38 @@ pub(super) fn name_of(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// The rollout's condition of this type.
-#[must_use]
 pub fn condition<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
     let conditions = &rollout.status.as_ref()?.conditions;
     conditions.iter().find(|one| one.type_ == type_)
 }
 
 /// Whether the rollout is complete.
-#[must_use]
 pub fn is_complete(rollout: &NodeRollout) -> bool {
     condition(rollout, COMPLETE).is_some_and(|one| one.status == "True")
 }
 
 /// Whether the rollout is complete, or has only its cleanup left. The cleanup removes the annotations that mark nodes as done.
-#[must_use]
 pub fn is_finished(rollout: &NodeRollout) -> bool {
     condition(rollout, COMPLETE).is_some_and(|one| one.status == "True" || one.reason == CLEANING_UP)
 }
 
 /// Whether the rollout was restored from a backup, and nobody has confirmed yet that it should continue.
-#[must_use]
 pub fn is_restored(rollout: &NodeRollout) -> bool {
     let mut annotations = rollout.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(RESTORED_ANNOTATION))
 }
 
 /// Whether the rollout is being deleted.
-#[must_use]
 pub const fn is_deleting(rollout: &NodeRollout) -> bool {
     rollout.metadata.deletion_timestamp.is_some()
 }
 
 /// The rollout's `status.nodes`: the nodes that are in progress or have failed.
-#[must_use]
 pub fn entries(rollout: &NodeRollout) -> &[RolloutNode] {
     rollout.status.as_ref().map_or(&[], |status| &status.nodes)
 }
 
 /// What ends an external action; `None` if the action is a Job or a reboot.
-#[must_use]
 pub fn until(rollout: &NodeRollout) -> Option<Until> {
     let action = &rollout.spec.action;
     let until = action.external.as_ref().map(|external| external.until.clone());
@@ -62,7 +54,6 @@ pub fn until(rollout: &NodeRollout) -> Option<Until> {
 }
 
 /// Whether the rollout's action is the command of `kubectl drydock rollout start --exec`.
-#[must_use]
 pub fn uses_exec(rollout: &NodeRollout) -> bool {
     let mut annotations = rollout.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(USES_EXEC_ANNOTATION))
@@ -84,7 +75,6 @@ pub enum ExecState {
 
 impl ExecState {
     /// The state that the node's maintenance records.
-    #[must_use]
     pub fn of(maintenance: &NodeMaintenance) -> Self {
         let annotation = |key: &str| maintenance.metadata.annotations.as_ref()?.get(key);
         match annotation(EXEC_ANNOTATION) {
@@ -97,7 +87,6 @@ impl ExecState {
 }
 
 /// Whether the node's action has begun and succeeded. No other node becomes done.
-#[must_use]
 pub fn has_had_action(entry: &RolloutNode) -> bool {
     entry.action_start_time.is_some() && entry.action_result == Some(ActionResult::Succeeded)
 }
@@ -106,14 +95,12 @@ pub fn has_had_action(entry: &RolloutNode) -> bool {
 ///
 /// False for a node that failed because its drain timed out or its NodeMaintenance was ended, since that node is put back into
 /// service.
-#[must_use]
 pub fn holds_slot(entry: &RolloutNode) -> bool {
     let returned = [NodeReason::DrainTimeout, NodeReason::MaintenanceEnded];
     entry.phase != Phase::Failed || !returned.iter().any(|reason| entry.reason == reason.as_str())
 }
 
 /// Whether the node has failed, and the spec asks for another attempt.
-#[must_use]
 pub fn is_retried(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
     let mut retries = rollout.spec.retries.iter();
     entry.phase == Phase::Failed
@@ -122,13 +109,11 @@ pub fn is_retried(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
 }
 
 /// Whether this attempt is a retry. An earlier attempt has then failed on the node, so the node may be unfit for service.
-#[must_use]
 pub fn has_failed_before(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
     rollout.spec.retries.iter().any(|retry| retry.name == entry.name)
 }
 
 /// The name of the node that has to become ready: the new node that replaces the entry's node, or else the entry's node itself.
-#[must_use]
 pub fn node_to_verify(entry: &RolloutNode) -> &str {
     if entry.replacement.is_empty() {
         &entry.name

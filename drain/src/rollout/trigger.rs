@@ -33,7 +33,6 @@ pub struct TriggerRecord {
 
 impl TriggerRecord {
     /// The node's record for the rollout with this UID. An annotation that cannot be parsed counts as absent.
-    #[must_use]
     pub fn of(node: &Node, rollout: &str) -> Self {
         let parsed = text(node, rollout).and_then(|text| serde_json::from_str(text).ok());
         parsed.unwrap_or_default()
@@ -41,13 +40,11 @@ impl TriggerRecord {
 
     /// Whether the record has [`Self::since`]. This searches the text instead of parsing the JSON, because each reconcile of the
     /// rollout calls it for every node.
-    #[must_use]
     pub fn is_triggered(node: &Node, rollout: &str) -> bool {
         text(node, rollout).is_some_and(|text| text.contains("\"since\""))
     }
 
     /// Whether the record shows a recent action. Like `is_triggered`, this avoids parsing the JSON.
-    #[must_use]
     pub fn has_action(node: &Node, rollout: &str) -> bool {
         text(node, rollout).is_some_and(|text| text.contains("\"done\""))
     }
@@ -74,7 +71,6 @@ impl TriggerRecord {
     }
 
     /// When the backoff after the last action ends.
-    #[must_use]
     pub fn backoff_end(&self) -> Option<Timestamp> {
         let factor = 2_i32.saturating_pow(self.actions?.saturating_sub(1));
         let backoff = FIRST_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF);
@@ -82,7 +78,6 @@ impl TriggerRecord {
     }
 
     /// The value of the annotation; `None` if there is nothing to remember.
-    #[must_use]
     pub fn to_annotation(&self) -> Option<String> {
         (*self != Self::default()).then(|| serde_json::to_string(self).unwrap_or_default())
     }

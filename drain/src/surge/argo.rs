@@ -15,7 +15,6 @@ pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct ArgoRollout {
-    /// Its metadata.
     pub metadata: ObjectMeta,
     spec: Value,
     status: Value,

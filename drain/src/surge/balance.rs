@@ -30,7 +30,6 @@ pub fn has_opted_in(workload: &ObjectMeta) -> Result<bool, InvalidAnnotation> {
 
 /// The topology key of the pod template's first spread constraint with `DoNotSchedule`. If no constraint has `DoNotSchedule`, the
 /// key of the first constraint.
-#[must_use]
 pub fn topology_key(template: &PodSpec) -> Option<&str> {
     let spreads = template.topology_spread_constraints.as_deref()?;
     let required = spreads
@@ -40,26 +39,22 @@ pub fn topology_key(template: &PodSpec) -> Option<&str> {
 }
 
 /// Whether Drydock has set a deletion cost on the pod for balancing, even if that cost has been changed since.
-#[must_use]
 pub fn has_cost_record(pod: &ObjectMeta) -> bool {
     annotation(pod, OWN_COST).is_some()
 }
 
 /// The pod's deletion cost, if it is still the one that Drydock has set for balancing.
-#[must_use]
 pub fn own_cost(pod: &ObjectMeta) -> Option<i32> {
     let own = annotation(pod, OWN_COST).filter(|own| annotation(pod, COST) == Some(own))?;
     own.parse().ok()
 }
 
 /// Whether somebody other than Drydock has set a deletion cost on the pod.
-#[must_use]
 pub fn has_foreign_cost(pod: &ObjectMeta) -> bool {
     deletion_cost::unlowered(pod).is_some_and(|cost| annotation(pod, OWN_COST) != Some(cost))
 }
 
 /// The merge patch that sets the deletion cost. The patch fails if the pod has changed since it was read.
-#[must_use]
 pub fn set_cost(pod: &ObjectMeta, cost: i32) -> Value {
     let cost = cost.to_string();
     patch(pod, &json!({COST: cost, OWN_COST: cost}))
@@ -67,7 +62,6 @@ pub fn set_cost(pod: &ObjectMeta, cost: i32) -> Value {
 
 /// The merge patch that removes the deletion cost that Drydock has set for balancing. It keeps any other cost, including one that
 /// an eviction interceptor has lowered. The patch fails if the pod has changed since it was read.
-#[must_use]
 pub fn remove_cost(pod: &ObjectMeta) -> Value {
     let is_own = |key| has_cost_record(pod) && annotation(pod, key) == annotation(pod, OWN_COST);
     let mut annotations = Map::from_iter([(OWN_COST.to_owned(), Value::Null)]);

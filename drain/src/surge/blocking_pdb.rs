@@ -16,7 +16,6 @@ use crate::budgets::{self, EvictionHealth};
 
 impl NoSurgeReason {
     /// Whether the reason is treated as temporary, so that the interceptor waits for it to go away while a PDB blocks the pod.
-    #[must_use]
     pub const fn may_be_temporary(&self) -> bool {
         matches!(
             self,
@@ -57,7 +56,6 @@ pub struct BlockingPdb {
 impl BlockingPdb {
     /// The PDB that blocks the pod, among the PDBs `selecting` it. `None` if the eviction API would allow the eviction, both now
     /// and once the PDB's status has caught up with `peers`.
-    #[must_use]
     pub fn of(health: EvictionHealth, selecting: &[&PodDisruptionBudget], peers: Peers) -> Option<Self> {
         let first = selecting.iter().min_by_key(|budget| budgets::name(budget))?;
         let reason = budgets::rejection(health, selecting)
@@ -69,7 +67,6 @@ impl BlockingPdb {
     }
 
     /// The EvictionRequest's message while the PDB blocks the pod. `why` is a sentence that explains why there is no surge.
-    #[must_use]
     pub fn message(&self, why: &str) -> String {
         let budget = &self.budget;
         format!("PodDisruptionBudget {budget} rejects the eviction, so the pod stays. {why}")

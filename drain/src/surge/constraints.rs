@@ -35,7 +35,6 @@ pub struct Constraints {
 
 impl Constraints {
     /// The rules of a template, or of a pod that was created from it.
-    #[must_use]
     pub fn of(template: &PodSpec) -> Self {
         let affinity = template.affinity.clone().unwrap_or_default();
         let spreads = template.topology_spread_constraints.iter().flatten();
@@ -57,7 +56,6 @@ impl Constraints {
     }
 
     /// Whether there is a topology spread constraint with `DoNotSchedule`.
-    #[must_use]
     pub const fn has_spread(&self) -> bool {
         !self.spreads.is_empty()
     }
@@ -99,13 +97,11 @@ impl Constraints {
     }
 
     /// The terms of the required pod anti-affinity.
-    #[must_use]
     pub fn anti_affinity_terms(&self) -> &[PodAffinityTerm] {
         &self.anti_affinity
     }
 
     /// The node labels and node names that the rules depend on.
-    #[must_use]
     pub fn node_criteria(&self) -> NodeCriteria<'_> {
         let mut criteria = NodeCriteria::new(self.selector.as_ref(), self.affinity.as_ref());
         for spread in self.spreads.iter().chain(&self.soft_spreads) {
@@ -121,7 +117,6 @@ impl Constraints {
 
     /// Whether these rules include a topology spread, a required anti-affinity or a host port, so that the placement depends on
     /// other pods.
-    #[must_use]
     pub const fn depend_on_pods(&self) -> bool {
         self.has_spread()
             || !self.soft_spreads.is_empty()
@@ -130,7 +125,6 @@ impl Constraints {
     }
 
     /// The required anti-affinity of a replacement of `pod`.
-    #[must_use]
     pub fn anti_affinity<'a>(&'a self, pod: &'a ObjectMeta) -> AntiAffinity<'a> {
         AntiAffinity::new(&self.anti_affinity, pod)
     }

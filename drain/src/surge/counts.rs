@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use super::{Deployment, FullTimeoutReason, SchedulingObstacle, SurgeMethod};
 
 /// Whether a pod has been ready for `minReadySeconds`. Only an available replica counts as a replacement.
-#[must_use]
 pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now: Timestamp) -> bool {
     // Don't compare times if `minReadySeconds` is 0: `ready_since` comes from the kubelet's clock, which may be ahead of ours.
     ready_since.is_some_and(|since| {
@@ -31,7 +30,6 @@ pub struct ReplicaCounts {
 
 impl ReplicaCounts {
     /// The counts of a workload that has one ReplicaSet.
-    #[must_use]
     pub const fn of_one_set(wanted: usize, available: usize) -> Self {
         Self {
             wanted,
@@ -41,7 +39,6 @@ impl ReplicaCounts {
     }
 
     /// Whether the pod to evict is the last one that serves traffic.
-    #[must_use]
     pub const fn is_last(self) -> bool {
         self.serving == 0
     }
@@ -52,14 +49,12 @@ impl ReplicaCounts {
     /// The surge, the bridge (our eviction webhook) during an outage of drydock-apiserver, and the drain prediction all use this
     /// rule. The controller does not check it again just before the eviction, so that a drain does not wait for every replica
     /// that fails after the surge. A separate check delays the eviction if the pod has become the last available replica.
-    #[must_use]
     pub fn is_replaced(self, excused: usize) -> bool {
         self.available >= self.wanted.saturating_sub(excused).max(1)
     }
 
     /// Whether the pod may be evicted now, without a surge. As in a rolling update, replicas that are unavailable for other
     /// reasons count against `maxUnavailable`.
-    #[must_use]
     pub fn may_evict_without_surge(self, method: SurgeMethod, deployment: &Deployment) -> bool {
         let is_within_limit = self.available + deployment.max_unavailable.max(1) >= self.wanted;
         match method {
@@ -71,7 +66,6 @@ impl ReplicaCounts {
 
     /// The method that applies with these counts. A `ScheduleAnyway` spread makes Drydock evict a pod before replacing it only if
     /// the PDB and `maxUnavailable` (taken as at least 1) allow that, and another replica serves. Otherwise the pod is surged.
-    #[must_use]
     pub fn resolve(self, method: SurgeMethod, budget_allows: bool, deployment: &Deployment) -> SurgeMethod {
         let can_be_spared = budget_allows && self.may_evict_without_surge(method, deployment);
         match method {
@@ -82,7 +76,6 @@ impl ReplicaCounts {
 
     /// Why the eviction normally waits for the whole surge timeout if the replacement cannot start; `None` if the surge may be
     /// aborted earlier. The controller can still shorten the last replica's wait if there is no capacity for its replacement.
-    #[must_use]
     pub const fn full_wait(self, budget_allows: bool, deployment: &Deployment) -> Option<FullTimeoutReason> {
         FullTimeoutReason::of(self.serving, budget_allows, deployment.has_own_timeout)
     }

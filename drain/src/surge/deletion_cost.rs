@@ -21,19 +21,16 @@ pub const SURPLUS_UNTIL: &str = "evictionrequest.coordination.k8s.io/surplus-unt
 const LOWEST: &str = "-2147483648";
 
 /// Whether Drydock has lowered the pod's cost.
-#[must_use]
 pub fn is_lowered(pod: &ObjectMeta) -> bool {
     annotation(pod, FORMER_COST).is_some()
 }
 
 /// The patch that lowers the cost. It fails with a conflict if the pod has changed.
-#[must_use]
 pub fn lower(pod: &ObjectMeta) -> Value {
     patch(pod, Some(LOWEST), Some(unlowered(pod).unwrap_or_default()), None)
 }
 
 /// Like [`lower`], but also records in [`SURPLUS_UNTIL`] how long the pod keeps the lowest cost even without an EvictionRequest.
-#[must_use]
 pub fn lower_until(pod: &ObjectMeta, until: Timestamp) -> Value {
     patch(
         pod,
@@ -44,7 +41,6 @@ pub fn lower_until(pod: &ObjectMeta, until: Timestamp) -> Value {
 }
 
 /// Whether the time that [`lower_until`] has recorded on the pod is still in the future.
-#[must_use]
 pub fn is_surplus(pod: &ObjectMeta, now: Timestamp) -> bool {
     let until = annotation(pod, SURPLUS_UNTIL).and_then(|text| text.parse::<Timestamp>().ok());
     until.is_some_and(|until| now < until)
@@ -52,7 +48,6 @@ pub fn is_surplus(pod: &ObjectMeta, now: Timestamp) -> bool {
 
 /// The patch that restores the former cost. If somebody else has changed the cost meanwhile, their value is kept. The patch fails
 /// with a conflict if the pod has changed.
-#[must_use]
 pub fn restore(pod: &ObjectMeta) -> Value {
     patch(pod, unlowered(pod), None, None)
 }

@@ -158,7 +158,6 @@ impl Deployment {
 
     /// Whether the pod is a canary behind a traffic router. Such a pod is not surged: Argo lowers the canary's weight while its
     /// ReplicaSet lacks an available pod, and a detached pod does not count for the ReplicaSet.
-    #[must_use]
     pub fn is_routed_canary(&self, pod: &ObjectMeta) -> bool {
         let labels = pod.labels.as_ref();
         let hash = labels.and_then(|labels| labels.get(self.kind.hash_label()));
@@ -183,13 +182,11 @@ impl Deployment {
 }
 
 /// A number, or a percentage of `total` rounded down.
-#[must_use]
 pub fn scaled(value: &IntOrString, total: usize) -> usize {
     hundredths(value, total) / 100
 }
 
 /// A number, or a percentage of `total` rounded up.
-#[must_use]
 pub fn scaled_up(value: &IntOrString, total: usize) -> usize {
     hundredths(value, total).div_ceil(100)
 }
@@ -208,7 +205,6 @@ fn is_pinned(pod: &PodSpec) -> bool {
 }
 
 /// Whether the node selector or the node affinity names a single node.
-#[must_use]
 pub fn selects_one_node(pod: &PodSpec) -> bool {
     let affinity_nodes = || -> Option<BTreeSet<_>> {
         let affinity = pod.affinity.as_ref()?.node_affinity.as_ref()?;
@@ -252,7 +248,6 @@ fn only_node(term: &NodeSelectorTerm) -> Option<&String> {
 }
 
 /// Whether the PVC's access modes let only one node at a time mount it for writing.
-#[must_use]
 pub fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
     let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_deref());
     let has = |mode: &str| modes.unwrap_or_default().iter().any(|listed| listed == mode);
@@ -262,7 +257,6 @@ pub fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
 /// Whether the PDB is written to forbid every disruption, by `maxUnavailable: 0` or `minAvailable: 100%`.
 ///
 /// A surge's extra pod could still make the PDB allow an eviction, against its author's intent.
-#[must_use]
 pub fn never_allows(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().is_some_and(|spec| {
         spec.max_unavailable
@@ -286,7 +280,6 @@ pub fn never_allowing_budget<'a>(
 ///
 /// False if the PDB has a healthy pod to spare. Up to `detached` healthy pods do not count as spare: that many pods are being
 /// surged already, and the PDB may count both them and their replacements.
-#[must_use]
 pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detached: usize) -> bool {
     budget.status.as_ref().is_some_and(|status| {
         let [desired, healthy] = [status.desired_healthy, status.current_healthy]
@@ -337,7 +330,6 @@ impl fmt::Display for SurgeOptIn {
 
 impl SurgeOptIn {
     /// Whether the guards apply.
-    #[must_use]
     pub fn is_guarded(self) -> bool {
         self != Self::Always
     }
@@ -345,7 +337,6 @@ impl SurgeOptIn {
 
 /// Why a pod is not surged. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant's message describes it")]
 pub enum NoSurgeReason {
     #[error("the controller runs with --surge=off")]
     Off,
@@ -393,7 +384,6 @@ pub enum NoSurgeReason {
 }
 
 /// The warning for an Argo Rollout that opts in while the controller runs without `--surge-argo-rollouts`.
-#[must_use]
 pub fn ignored_opt_in() -> String {
     format!(
         "The annotation {SURGE_ANNOTATION} is ignored: {}.",
@@ -453,7 +443,6 @@ pub enum SurgeMethod {
 impl SurgeMethod {
     /// Whether at least one replica keeps serving until a new one is ready. With `Paced`, `maxUnavailable` may allow evicting all
     /// replicas at once.
-    #[must_use]
     pub fn keeps_a_replica(self, deployment: &Deployment) -> bool {
         self != Self::Paced || deployment.replicas > deployment.max_unavailable.max(1)
     }

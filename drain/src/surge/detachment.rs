@@ -36,7 +36,6 @@ const MAX_NAME: usize = 253;
 pub struct Detachment {
     /// The name of the ReplicaSet that owned the pod.
     pub replica_set: String,
-    /// The UID of that ReplicaSet.
     pub replica_set_uid: String,
     /// The ReplicaSet's `spec.replicas` when the pod was detached. Records of earlier releases lack this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,7 +59,6 @@ pub struct Detachment {
 
 impl Detachment {
     /// Reads the record from the pod's annotation. `None` unless a Deployment or a Rollout controls the pod directly.
-    #[must_use]
     pub fn of(pod: &ObjectMeta) -> Option<Self> {
         owner_of(pod)?;
         let detachment: Self = serde_json::from_str(annotation(pod, DETACHED_KEY)?).ok()?;
@@ -77,7 +75,6 @@ impl Detachment {
     }
 
     /// Whether `pod` is a replacement: the recorded ReplicaSet has created it since the detachment, and it is not terminating.
-    #[must_use]
     pub fn is_replacement(&self, pod: &ObjectMeta) -> bool {
         let created = pod.creation_timestamp.as_ref();
         controller(pod).is_some_and(|owner| owner.uid == self.replica_set_uid)
@@ -86,7 +83,6 @@ impl Detachment {
     }
 
     /// The patch that detaches the pod. It fails if the pod has changed since it was read.
-    #[must_use]
     pub fn patch(&self, pod: &ObjectMeta, (kind, owner): (ReplicaSetOwner, &ObjectMeta)) -> Value {
         let owners = [
             json!({"$patch": "delete", "uid": self.replica_set_uid}),
@@ -102,7 +98,6 @@ impl Detachment {
     ///
     /// If needed, the patch also sets Karpenter's `do-not-disrupt` annotation, so that Karpenter does not add nodes for both the
     /// pod and its replacement. `started` is the pod's `status.startTime`.
-    #[must_use]
     pub fn first_patch(
         &self,
         pod: &ObjectMeta,
@@ -128,7 +123,6 @@ impl Detachment {
 }
 
 /// Whether the pod is detached, or still has the label or annotation of a detachment.
-#[must_use]
 pub fn has_detachment_metadata(pod: &ObjectMeta) -> bool {
     let label = pod.labels.as_ref().and_then(|labels| labels.get(DETACHED_KEY));
     let record = annotation(pod, DETACHED_KEY);
@@ -143,7 +137,6 @@ pub fn has_detachment_metadata(pod: &ObjectMeta) -> bool {
 }
 
 /// The controller that replaces the pod: for a detached pod, its former ReplicaSet.
-#[must_use]
 pub fn controller_of(pod: &ObjectMeta) -> Option<Cow<'_, OwnerReference>> {
     match Detachment::of(pod) {
         Some(detachment) => Some(Cow::Owned(detachment.former_owner())),
@@ -158,7 +151,6 @@ pub fn controller_of(pod: &ObjectMeta) -> Option<Cow<'_, OwnerReference>> {
 ///
 /// If the pod's [`Detachment`] is invalid or seems forged, the patch leaves the pod without a controller. A ReplicaSet that
 /// selects the pod then adopts it.
-#[must_use]
 pub fn reattach(pod: &ObjectMeta, replica_set: Option<&ObjectMeta>) -> Value {
     let mut owners = Vec::new();
     if let Some(current) = owner_of(pod) {

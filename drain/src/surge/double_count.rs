@@ -26,20 +26,17 @@ pub struct DoubleCount {
 
 impl DoubleCount {
     /// Whether the double count can affect this PDB: it has a `maxUnavailable`, or a percentage as `minAvailable`.
-    #[must_use]
     pub fn affects(budget: &PodDisruptionBudget) -> bool {
         required(budget, 0).is_some()
     }
 
     /// Whether the PDB would reject the eviction of a detached pod, even once its replacement is healthy.
-    #[must_use]
     pub fn would_block(self, budget: &PodDisruptionBudget) -> bool {
         required(budget, self.expected + self.extra).is_some_and(|required| required > self.healthy)
     }
 
     /// Whether the PDB rejects the eviction of a detached pod now, but would allow it without the surge. Without the surge, there
     /// would be neither a double count nor a replacement among the healthy pods.
-    #[must_use]
     pub fn is_blocking(self, budget: &PodDisruptionBudget) -> bool {
         required(budget, self.expected + self.extra).is_some_and(|required| required >= self.healthy)
             && required(budget, self.expected).is_some_and(|required| required + 1 < self.healthy)

@@ -21,7 +21,6 @@ const READY_WITHOUT_LEASE: SignedDuration = SignedDuration::from_secs(5);
 
 /// The time since which all of the pod's `spec.containers` have been running. `None` if one of them is not running, or has not
 /// passed its startup probe. Sidecars in `initContainers` are ignored.
-#[must_use]
 pub fn running_since(pod: &Pod) -> Option<Timestamp> {
     let starts = containers(pod).map(|container| {
         let status = startup::statuses(pod).find(|status| status.name == container.name)?;
@@ -40,7 +39,6 @@ pub fn running_since(pod: &Pod) -> Option<Timestamp> {
 ///
 /// Kubernetes does not record when a startup probe passed, so the caller passes `first_seen_running`: when [`running_since`]
 /// first returned `Some`.
-#[must_use]
 pub fn unready_since(replacement: &Pod, first_seen_running: Timestamp, now: Timestamp) -> Option<Timestamp> {
     let running = running_since(replacement)?;
     let has_startup_probe = containers(replacement).any(|one| one.startup_probe.is_some());
@@ -54,7 +52,6 @@ pub fn unready_since(replacement: &Pod, first_seen_running: Timestamp, now: Time
 
 /// The Lease that the `old` pod holds and may need in order to be ready. `replacement` is the name of the new pod, and
 /// `ready_peers` names the other ready pods of the old pod's template.
-#[must_use]
 pub fn needed_for_readiness<'a>(
     old: &Pod,
     replacement: &str,
@@ -86,7 +83,6 @@ pub fn needed_for_readiness<'a>(
 /// taken twice as long as that pod, and its readiness probes have had time to succeed.
 ///
 /// `unready_since` is the result of [`unready_since`].
-#[must_use]
 pub fn awaited_from(old: StartupTimes, replacement: &Pod, unready_since: Timestamp) -> Option<Timestamp> {
     if startup::has_restarted(replacement) {
         return None;
@@ -107,7 +103,6 @@ pub fn awaited_from(old: StartupTimes, replacement: &Pod, unready_since: Timesta
 ///
 /// Programs usually set their host name, which is the pod's name, as `holderIdentity`, alone or followed by a separator and a
 /// suffix.
-#[must_use]
 pub fn is_held_by(lease: &Lease, pod: &str, now: Timestamp) -> bool {
     lease.spec.as_ref().is_some_and(|spec| {
         let suffix = spec

@@ -29,26 +29,22 @@ pub struct MinReplicasRaise {
 
 impl MinReplicasRaise {
     /// Whether the autoscaler has [`RAISE_ANNOTATION`], even with an invalid value.
-    #[must_use]
     pub fn is_recorded_on(autoscaler: &ObjectMeta) -> bool {
         annotation(autoscaler, RAISE_ANNOTATION).is_some()
     }
 
     /// Reads the record from the autoscaler's annotation. `None` if it is missing or invalid.
-    #[must_use]
     pub fn of(autoscaler: &ObjectMeta) -> Option<Self> {
         let raise: Self = serde_json::from_str(annotation(autoscaler, RAISE_ANNOTATION)?).ok()?;
         (raise.min_replicas <= raise.replicas && !raise.pods.is_empty()).then_some(raise)
     }
 
     /// The raised `minReplicas` that Drydock writes with this record. If the HPA has another value, somebody else has changed it.
-    #[must_use]
     pub fn raised(&self) -> usize {
         self.replicas.saturating_add(self.pods.len())
     }
 
     /// The patch that raises `minReplicas` and stores this record. It fails with a conflict if the autoscaler has changed.
-    #[must_use]
     pub fn patch(&self, autoscaler: &ObjectMeta) -> Value {
         patch(autoscaler, self.raised(), Some(self))
     }
@@ -56,7 +52,6 @@ impl MinReplicasRaise {
     /// The patch that removes the record and restores `minReplicas`. It fails with a conflict if the autoscaler has changed.
     ///
     /// `min_replicas` is the field's current value. If somebody else has set that value, the patch keeps it.
-    #[must_use]
     pub fn undo(autoscaler: &ObjectMeta, min_replicas: usize) -> Value {
         let intact = Self::of(autoscaler).filter(|raise| raise.raised() == min_replicas);
         patch(
@@ -71,7 +66,6 @@ impl MinReplicasRaise {
 /// forbid every disruption.
 ///
 /// `exclusive_claim` names a PVC that only one node can mount, and `never_allowing_budget` a PDB that forbids every disruption.
-#[must_use]
 pub fn rules_out_extra_pod(
     template: &TemplateFacts,
     exclusive_claim: Option<&str>,
@@ -85,7 +79,6 @@ pub fn rules_out_extra_pod(
 
 /// Why the autoscaler's `minReplicas` must not be raised. KEDA and Knative replace their whole HPA when its spec changes. That
 /// erases the [`MinReplicasRaise`], so each reconcile would add another pod.
-#[must_use]
 pub fn rules_out_raise(autoscaler: &ObjectMeta) -> Option<NoSurgeReason> {
     if is_of_keda(autoscaler) {
         return Some(NoSurgeReason::OverwrittenHpa("KEDA"));

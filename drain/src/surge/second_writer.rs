@@ -44,7 +44,6 @@ pub(super) fn is_of_keda(hpa: &ObjectMeta) -> bool {
 ///
 /// A `maxReplicas` that is the default of KEDA or Knative shows no such choice: many people use KEDA only to scale
 /// between 0 and 1.
-#[must_use]
 pub fn is_meant_to_scale_out(hpa: &ObjectMeta, max_replicas: usize) -> bool {
     let is_default = max_replicas == UNLIMITED || (is_of_keda(hpa) && max_replicas == KEDA_DEFAULT_MAX);
     max_replicas > 1 && !is_default
@@ -54,14 +53,12 @@ pub fn is_meant_to_scale_out(hpa: &ObjectMeta, max_replicas: usize) -> bool {
 /// it is often set on many workloads at a time, without a look at their volumes.
 ///
 /// `scales_out` says whether the workload's HPA [`is_meant_to_scale_out`].
-#[must_use]
 pub fn allows_second_writer(workload: &ObjectMeta, replicas: usize, scales_out: bool) -> bool {
     replicas > 1 || scales_out || lifts_guards(workload)
 }
 
 /// The name of a volume that two pods with this spec can both write to. Init containers count, since the replacement's init
 /// containers run while the old pod is still running.
-#[must_use]
 pub fn shared_volume(pod: &PodSpec) -> Option<&str> {
     let containers = || pod.containers.iter().chain(pod.init_containers.iter().flatten());
     let mounts = containers()

@@ -20,7 +20,6 @@ pub struct PodChoice<'a> {
 
 impl<'a> PodChoice<'a> {
     /// The choice of a pod whose other interceptors are considered later, when they are put in order.
-    #[must_use]
     pub const fn new(metadata: &'a ObjectMeta, names_interceptor: bool) -> Self {
         Self {
             metadata,
@@ -36,7 +35,6 @@ fn stance(object: &ObjectMeta) -> Option<bool> {
 }
 
 /// Whether a pod and its workload together opt in or out. If they disagree, they opt out.
-#[must_use]
 pub fn joint_opt_in(pod: &ObjectMeta, workload: &ObjectMeta) -> Option<bool> {
     stance(pod).into_iter().chain(stance(workload)).min()
 }

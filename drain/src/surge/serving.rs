@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::{Container, Pod, Service};
 
 /// Whether the pod may stop listening as soon as it is evicted: no container has a preStop hook, or a container that declares
 /// ports lacks one. A sidecar's preStop hook does not keep the application listening.
-#[must_use]
 pub fn lacks_pre_stop(pod: &Pod) -> bool {
     is_uncovered(pod, has_pre_stop)
 }
@@ -25,7 +24,6 @@ const fn has_probe(container: &Container) -> bool {
 /// declares ports has neither probe. A sidecar's probe does not cover the application.
 ///
 /// Always false for a pod with a readiness gate.
-#[must_use]
 pub fn lacks_readiness_probe(pod: &Pod) -> bool {
     let has_gate = pod
         .spec
@@ -35,13 +33,11 @@ pub fn lacks_readiness_probe(pod: &Pod) -> bool {
 }
 
 /// Describes a pod that [`lacks_pre_stop`], for example `no preStop hook in the container proxy`.
-#[must_use]
 pub fn describe_missing_pre_stop(pod: &Pod) -> String {
     describe_missing(pod, "preStop hook", has_pre_stop)
 }
 
 /// Describes a pod that [`lacks_readiness_probe`], for example `no readiness probe`.
-#[must_use]
 pub fn describe_missing_probe(pod: &Pod) -> String {
     describe_missing(pod, "readiness probe", has_probe)
 }
@@ -70,7 +66,6 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
 }
 
 /// Whether the Service would select a pod that has these labels and is in the Service's namespace.
-#[must_use]
 pub fn is_backend(service: &Service, labels: &BTreeMap<String, String>) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     selector.is_some_and(|selector| {

@@ -51,7 +51,6 @@ pub struct UnknownSurgeMode;
 
 impl SurgeMode {
     /// Reads the mode that the leading controller has published on its Lease.
-    #[must_use]
     pub fn published(lease: &ObjectMeta) -> Option<Self> {
         annotation(lease, MODE_ANNOTATION)?.parse().ok()
     }
@@ -97,7 +96,6 @@ pub struct InvalidMaxSurge;
 
 impl MaxSurge {
     /// The number of pods. A percentage is rounded up, as in a rolling update.
-    #[must_use]
     pub const fn of(self, replicas: usize) -> usize {
         match self {
             Self::Pods(pods) => pods,
@@ -167,7 +165,6 @@ pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
 }
 
 /// Whether the pod or pod template opts in, by naming the Deployment interceptor.
-#[must_use]
 pub fn is_named_on(pod: &Value) -> bool {
     Declarations::of_pod(pod).names(DEPLOYMENT_INTERCEPTOR)
 }

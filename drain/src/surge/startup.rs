@@ -33,7 +33,6 @@ pub struct StartupTimes {
 impl StartupTimes {
     /// Measures the pod's startup. `lease` is a Lease that the pod may [need](super::lease::needed_for_readiness) to be ready. The
     /// time that the pod spent waiting for that Lease does not count.
-    #[must_use]
     pub fn of(pod: &Pod, lease: Option<&LeaseSpec>) -> Self {
         let (took, warm_up) = measured(pod, lease).unwrap_or_default();
         let allowance = |container: &Container| {
@@ -64,7 +63,6 @@ impl StartupTimes {
 ///
 /// `None` if that is more than 45 minutes. Kubernetes records only the last change of readiness, so such a pod has most likely
 /// become ready earlier, and has later recovered from a failure.
-#[must_use]
 pub fn start_time(since: Timestamp, ready: Timestamp) -> Option<Duration> {
     Some(between(since, ready)).filter(|time| *time <= MAX_STARTUP)
 }

@@ -43,7 +43,6 @@ impl From<&StatefulSetSpec> for StatefulSet {
 
 impl StatefulSet {
     /// Whether the interceptor lets only some of the replicas be evicted at a time.
-    #[must_use]
     pub const fn keeps_a_replica(&self) -> bool {
         !self.is_on_delete && self.replicas > self.max_unavailable
     }

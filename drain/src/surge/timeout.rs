@@ -36,7 +36,6 @@ impl SurgeTimeout {
     /// Otherwise, the longer of `flag` (`--surge-timeout`) and the expected startup time applies. The expected time is what the
     /// `old` pod's startup probes allow, or twice what that pod took, whichever is longer. It is capped at 45 minutes, and is 45
     /// minutes if `old` is `None`.
-    #[must_use]
     pub fn of(own: Option<Duration>, flag: Duration, old: Option<StartupTimes>) -> Self {
         let (needed, basis) = match old {
             None => (MAX_STARTUP, TimeoutBasis::Unknown),
@@ -54,7 +53,6 @@ impl SurgeTimeout {
     }
 
     /// Whether the timeout is longer than `--surge-timeout` because the pod is expected to start slowly.
-    #[must_use]
     pub const fn is_extended(self) -> bool {
         !matches!(self.basis, TimeoutBasis::Annotation | TimeoutBasis::Flag)
     }

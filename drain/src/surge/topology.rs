@@ -96,7 +96,6 @@ struct CandidateNode<'a> {
 
 impl Topology {
     /// Evaluates the rules for a replacement of `pod`.
-    #[must_use]
     pub fn new(constraints: &Constraints, pod: &ObjectMeta, layout: &ClusterLayout<'_>) -> Self {
         let template = ReplicaSetOwner::template_label(pod);
         let replicas = layout
@@ -155,7 +154,6 @@ impl Topology {
     }
 
     /// Why the pod that runs on `host` should be evicted before its replacement is created, if there is a reason.
-    #[must_use]
     pub fn obstacle(&self, host: &Node) -> Option<SchedulingObstacle> {
         if self.spreads.iter().any(|spread| spread.can_break(host)) {
             return Some(SchedulingObstacle::Spread);
@@ -168,13 +166,11 @@ impl Topology {
 
     /// Whether a `ScheduleAnyway` constraint affects where the replacement lands: in the domain of `host`, which is the old pod's
     /// node, or in another domain.
-    #[must_use]
     pub fn has_soft_spread(&self, host: &Node) -> bool {
         self.soft_spreads.iter().any(|soft| soft.has_choice(host))
     }
 
     /// Whether the `DoNotSchedule` topology spread constraints allow one more pod on the node.
-    #[must_use]
     pub fn spread_allows(&self, node: &Node) -> bool {
         self.spreads.iter().all(|spread| {
             label(&node.metadata, &spread.key).is_some_and(|domain| spread.skew(domain) <= spread.max_skew)

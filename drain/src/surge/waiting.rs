@@ -19,7 +19,6 @@ pub const CAPACITY_WAIT: SignedDuration = SignedDuration::from_secs(60);
 /// Why a surge whose replacement cannot start keeps waiting after [`ABORT_AFTER`], up to the surge's timeout. Displays as a
 /// clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant's message describes it")]
 pub enum FullTimeoutReason {
     #[error("it is the last available replica")]
     LastReplica,
@@ -32,7 +31,6 @@ pub enum FullTimeoutReason {
 impl FullTimeoutReason {
     /// The reason that applies, or `None` if the surge may be aborted early. `others` counts the available replicas that remain
     /// after the eviction. `budget_allows` says whether the pod's PDB allows a disruption.
-    #[must_use]
     pub const fn of(others: usize, budget_allows: bool, has_own_timeout: bool) -> Option<Self> {
         if others == 0 {
             Some(Self::LastReplica)
@@ -47,7 +45,6 @@ impl FullTimeoutReason {
 }
 
 /// Whether this `state.waiting.reason` counts as a failure to start: a backoff, or a mistake such as an invalid image name.
-#[must_use]
 pub fn is_start_failure(reason: &str) -> bool {
     reason.ends_with("BackOff")
         || [

@@ -61,10 +61,6 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 impl WorkloadList {
     /// A list of these entries.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidWorkloadList`].
     pub fn new(entries: Vec<String>) -> Result<Self, InvalidWorkloadList> {
         if entries.join(",").len() > MAX_BYTES {
             return Err(InvalidWorkloadList::TooLong);
@@ -81,7 +77,6 @@ impl WorkloadList {
     }
 
     /// Reads the list that the leading controller has published on its Lease. `None` if it is invalid.
-    #[must_use]
     pub fn published(lease: &ObjectMeta) -> Option<Self> {
         let text = annotation(lease, WORKLOADS_ANNOTATION);
         text.unwrap_or_default().parse().ok()
@@ -94,7 +89,6 @@ impl WorkloadList {
     }
 
     /// The entries, in their order.
-    #[must_use]
     pub fn entries(&self) -> &[String] {
         &self.entries
     }

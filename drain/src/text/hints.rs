@@ -21,7 +21,6 @@ pub const BEFORE_RELEASE: &str = "Make sure that nobody works on the machine: on
 
 /// A sentence and an optional command for a NodeMaintenance's blocker. `None` unless the reason is `OwnPod`, `OwnPodWaiting`,
 /// `ControllerDown`, `Restored` or `Released`.
-#[must_use]
 pub fn hint(reason: &str, maintenance: &str) -> Option<(String, Option<String>)> {
     let (text, command) = match reason {
         OWN_POD => return Some((REBOOT.to_owned(), None)),

@@ -12,7 +12,6 @@ use drydock_machinery::excerpt::cut;
 pub const MAX_NAME_BYTES: usize = 253;
 
 /// The name, cut to [`MAX_NAME_BYTES`] so that it can be printed in a report.
-#[must_use]
 pub fn truncated(name: &str) -> Cow<'_, str> {
     cut(name, MAX_NAME_BYTES)
 }

@@ -9,7 +9,6 @@ use drydock_client::evictionrequest::{
 
 /// What a pod waits for while this interceptor is active. `None` for an EvictionHook, and for any other interceptor that is not
 /// built into Drydock's controller.
-#[must_use]
 pub fn built_in(name: &str) -> Option<&'static str> {
     Some(match name {
         DEPLOYMENT_INTERCEPTOR => "replacement",
@@ -23,7 +22,6 @@ pub fn built_in(name: &str) -> Option<&'static str> {
 }
 
 /// A readable name for any interceptor. Another program's interceptor keeps its name.
-#[must_use]
 pub fn interceptor(name: &str) -> String {
     match hook_name(name) {
         Some(hook) => format!("hook {hook}"),
@@ -32,7 +30,6 @@ pub fn interceptor(name: &str) -> String {
 }
 
 /// A readable name for the requester of NodeMaintenances or of our eviction webhook. Any other requester keeps its name.
-#[must_use]
 pub fn requester(name: &str) -> &str {
     match name {
         NODE_MAINTENANCE_REQUESTER => "maintenance",

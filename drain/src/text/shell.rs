@@ -4,7 +4,6 @@
 use crate::text::names::MAX_NAME_BYTES;
 
 /// The text as one word of a shell command.
-#[must_use]
 pub fn quoted(word: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_.:/@".contains(character);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -36,7 +35,6 @@ pub fn can_print(name: &str) -> bool {
 }
 
 /// The command that prints the log of a Job.
-#[must_use]
 pub fn job_log(namespace: &str, job: &str) -> String {
     format!("kubectl logs job/{} -n {}", quoted(job), quoted(namespace))
 }

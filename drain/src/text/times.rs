@@ -9,25 +9,21 @@ const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(24);
 
 /// Whether `moment` lies further in the future than a difference of clocks can explain. Whoever writes an object can choose its
 /// times, and such a time says nothing about when something has happened.
-#[must_use]
 pub fn is_far_future(moment: Timestamp, now: Timestamp) -> bool {
     moment.duration_since(now) > MAX_CLOCK_SKEW
 }
 
 /// The moment, unless it [is in the far future](is_far_future).
-#[must_use]
 pub fn plausible(moment: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
     moment.filter(|at| !is_far_future(*at, now))
 }
 
 /// Whether `moment` was less than `limit` ago. A time in the far future is not recent, or it would stay so for ever.
-#[must_use]
 pub fn is_recent(moment: Timestamp, now: Timestamp, limit: SignedDuration) -> bool {
     now.duration_since(moment) < limit && !is_far_future(moment, now)
 }
 
 /// How long ago `moment` was, as `kubectl` prints ages; `?` if `moment` is `None`.
-#[must_use]
 pub fn ago(moment: Option<Timestamp>, now: Timestamp) -> String {
     match moment {
         Some(moment) => time_since(Some(moment.min(now)), now),
@@ -36,13 +32,11 @@ pub fn ago(moment: Option<Timestamp>, now: Timestamp) -> String {
 }
 
 /// The time left until `moment`, as `kubectl` prints ages; `None` once `moment` has come.
-#[must_use]
 pub fn until(moment: Timestamp, now: Timestamp) -> Option<String> {
     (moment > now).then(|| time_since(Some(now), moment))
 }
 
 /// A number of seconds, as `kubectl` prints ages.
-#[must_use]
 pub fn seconds(seconds: u64) -> String {
     let seconds = i64::try_from(seconds).unwrap_or(i64::MAX / 4);
     let end = Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
@@ -50,7 +44,6 @@ pub fn seconds(seconds: u64) -> String {
 }
 
 /// Converts an optional Kubernetes `Time` to a `Timestamp`.
-#[must_use]
 pub fn timestamp(time: Option<&Time>) -> Option<Timestamp> {
     time.map(|time| time.0)
 }

@@ -24,9 +24,6 @@ pub enum ConfigurationError {
 }
 
 /// Merges `config` into `object`, both in the version of `schema`.
-///
-/// # Errors
-/// See [`ConfigurationError`].
 pub fn merge_configuration(
     schema: &Structural,
     object: &mut Value,

@@ -36,14 +36,12 @@ pub struct Endpoint<'a> {
 }
 
 /// The reset fields of an object with a status subresource: `status`.
-#[must_use]
 pub fn reset_by_object() -> &'static FieldSet {
     static STATUS: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_iter([Path::fields(&["status"])]));
     &STATUS
 }
 
 /// The reset fields of a status subresource: `spec` and all of `metadata`.
-#[must_use]
 pub fn reset_by_status() -> &'static FieldSet {
     static ALL_BUT_STATUS: LazyLock<FieldSet> = LazyLock::new(|| {
         ["metadata", "spec"]

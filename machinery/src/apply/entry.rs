@@ -40,7 +40,6 @@ pub(super) struct Entry {
     pub(super) subresource: String,
     /// The time of the last change, RFC 3339. `None` if the manager applied only values that were already set.
     pub(super) time: Option<String>,
-    /// The fields.
     pub(super) fields: FieldSet,
 }
 

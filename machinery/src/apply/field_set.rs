@@ -40,7 +40,6 @@ pub enum FieldsError {
 
 impl FieldSet {
     /// The empty set.
-    #[must_use]
     pub const fn new() -> Self {
         Self { nodes: Vec::new() }
     }
@@ -106,7 +105,6 @@ impl FieldSet {
         })
     }
 
-    /// The node of a path element.
     pub(super) fn node(&self, element: &PathElement) -> Option<&Node> {
         let at = self
             .nodes

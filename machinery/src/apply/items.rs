@@ -32,13 +32,10 @@ pub enum ItemError {
     /// A scalar or a list in a list map.
     #[error("associative list with keys may not have non-map elements")]
     NotAMap,
-    /// A map in a set.
     #[error("associative list without keys has an element that's a map type")]
     MapInSet,
-    /// A null in a set.
     #[error("associative list without keys has an element that's an explicit null")]
     NullInSet,
-    /// A list in a set.
     #[error("not supported: associative list with lists as elements")]
     ListInSet,
 }

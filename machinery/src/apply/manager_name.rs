@@ -8,7 +8,6 @@ pub(super) const UNKNOWN: &str = "unknown";
 
 /// The field manager of a write without `fieldManager`: its `User-Agent` up to the first slash, without unprintable
 /// characters, truncated to 128 bytes; `unknown` if nothing is left.
-#[must_use]
 pub fn default_manager(user_agent: &str) -> String {
     let agent = user_agent.split('/').next().unwrap_or_default();
     let mut name = String::new();

@@ -56,7 +56,6 @@ pub enum ApplyError {
     Config {
         /// The object and its kind: `namespace/name; group/version, Kind=kind`.
         object: String,
-        /// The errors.
         errors: ConfigErrors,
     },
     /// The `managedFields` of the live object do not decode: 500.
@@ -126,10 +125,6 @@ impl Display for ConfigErrors {
 /// assert_eq!(conflicts.to_string(), r#"Apply failed with 1 conflict: conflict with "a": .spec.size"#);
 /// # Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
-///
-/// # Errors
-///
-/// See [`ApplyError`].
 pub fn apply(
     endpoint: &Endpoint<'_>,
     live: Option<&Value>,

@@ -8,10 +8,6 @@ use super::path::PathElement;
 use crate::schema::{List, ListKind, Shape, Structural};
 
 /// All paths of a value, containers included: the paths that are added when the value is created.
-///
-/// # Errors
-///
-/// As [`compare`](super::typed::compare).
 pub(super) fn everything(schema: &Structural, value: &Value) -> Result<FieldSet, TypedError> {
     match (&schema.shape, value) {
         (Shape::Object(object), Value::Object(members)) if !object.is_atomic => {

@@ -62,7 +62,6 @@ pub enum CborError {
 }
 
 /// Encodes a document.
-#[must_use]
 pub fn encode(value: &Value) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     write_start(&mut out);
@@ -133,9 +132,6 @@ fn header(header: Header, out: &mut Vec<u8>) {
 }
 
 /// Decodes a document, which may begin with the tag of self-described CBOR.
-///
-/// # Errors
-/// [`CborError`].
 pub fn decode(bytes: &[u8]) -> Result<Value, CborError> {
     if bytes.is_empty() {
         return Err(CborError::Empty);
@@ -153,7 +149,6 @@ pub fn decode(bytes: &[u8]) -> Result<Value, CborError> {
 }
 
 /// The length in bytes of the first document of a sequence, as [`encode`] writes documents. `None` for malformed bytes.
-#[must_use]
 pub fn first_length(sequence: &[u8]) -> Option<usize> {
     let mut items = Items {
         rest: sequence,

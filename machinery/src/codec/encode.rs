@@ -15,7 +15,6 @@ pub struct Stored {
 }
 
 /// Canonical JSON: compact, keys sorted, no newline at the end.
-#[must_use]
 pub fn encode(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1024);
     write(&mut bytes, value);
@@ -23,7 +22,6 @@ pub fn encode(value: &Value) -> Vec<u8> {
 }
 
 /// Pretty JSON: indented by two spaces, keys sorted.
-#[must_use]
 pub fn encode_pretty(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(2048);
     finish(serde_json::to_writer_pretty(&mut bytes, value));
@@ -42,7 +40,6 @@ pub fn encode_pretty(value: &Value) -> Vec<u8> {
 /// let seen = [before, br#""resourceVersion":"7","#, after].concat();
 /// assert_eq!(seen, br#"{"metadata":{"name":"n","resourceVersion":"7","uid":"u"}}"#);
 /// ```
-#[must_use]
 pub fn encode_stored(object: &Value) -> Option<Stored> {
     let members = object.as_object()?;
     let mut bytes = Vec::with_capacity(2048);

@@ -38,10 +38,6 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
 }
 
 /// As [`decode`], with another limit than 20,000 nodes. The limits for aliases stay.
-///
-/// # Errors
-///
-/// As for [`decode`].
 pub fn decode_up_to(bytes: &[u8], max_nodes: usize) -> Result<Decoded, DecodeError> {
     match decode_json(bytes) {
         Some(value) => Ok(Decoded {

@@ -60,7 +60,6 @@ pub enum DecodeError {
 
 impl DecodeError {
     /// The error of a value that does not have the type its place expects; `expected` is a Go type.
-    #[must_use]
     pub fn wrong_type(found: &Value, place: &str, expected: &str) -> Self {
         Self::Type {
             found: json_type(found).to_owned(),

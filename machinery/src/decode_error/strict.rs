@@ -26,7 +26,6 @@ impl FieldValidation {
     pub const SUPPORTED: [&'static str; 4] = ["", "Ignore", "Strict", "Warn"];
 
     /// Parses the parameter; the empty text is the default mode. `None` for an unsupported value.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "" | "Warn" => Some(Self::Warn),
@@ -57,7 +56,6 @@ pub enum StrictError {
     DuplicateKey {
         /// The line of the second value, counted from 1.
         line: u64,
-        /// The key.
         key: String,
     },
     /// A duplicate field of a JSON object.
@@ -90,13 +88,11 @@ pub enum StrictError {
 /// once, none below an unknown field, at most 100.
 ///
 /// For JSON bodies, [`strict_errors_in`] returns them in the order of the body instead.
-#[must_use]
 pub fn strict_errors(duplicates: Vec<StrictError>, unknown: Vec<StrictError>) -> Vec<StrictError> {
     reported(duplicates, unknown, |errors| errors)
 }
 
 /// [`strict_errors`] of a JSON body, in the order in which they occur in the body.
-#[must_use]
 pub fn strict_errors_in(
     body: &[u8],
     duplicates: Vec<StrictError>,
@@ -137,7 +133,6 @@ fn reported(
 }
 
 /// The text of a failure in strict mode: `strict decoding error: unknown field "spec.x", duplicate field "spec.y"`.
-#[must_use]
 fn strict_decoding_error(errors: &[StrictError]) -> String {
     let mut parts = Vec::new();
     if let Some(yaml) = yaml_lines(errors) {
@@ -154,7 +149,6 @@ fn strict_decoding_error(errors: &[StrictError]) -> String {
 
 /// The text of a failure of an apply patch in strict mode, which only duplicate keys of the YAML text cause; `None` if
 /// there are none.
-#[must_use]
 pub fn strict_yaml_error(errors: &[StrictError]) -> Option<String> {
     yaml_lines(errors)
         .map(|lines| format!("error strict decoding patch: error converting YAML to JSON: {lines}"))
@@ -172,7 +166,6 @@ fn yaml_lines(errors: &[StrictError]) -> Option<String> {
 
 /// The message for a body of a known kind that does not decode: `EvictionRequest in version "v1alpha3" cannot be
 /// handled as a EvictionRequest: …`.
-#[must_use]
 pub fn cannot_be_handled(kind: &str, version: &str, why: &dyn Display) -> String {
     format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}")
 }

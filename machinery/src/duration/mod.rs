@@ -23,9 +23,6 @@ pub enum InvalidDuration {
 }
 
 /// Parses a duration in Go's format, or spelled out as in `2 hours`, `1d12h` and `PT2H`. A day has 24 hours.
-///
-/// # Errors
-/// See [`InvalidDuration`].
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let parsed = parse_go_duration(text)
         .map(SignedDuration::from_nanos)

@@ -31,7 +31,6 @@ pub struct ErrorList {
 
 impl ErrorList {
     /// An empty list.
-    #[must_use]
     pub const fn new() -> Self {
         Self {
             errors: Vec::new(),
@@ -55,19 +54,16 @@ impl ErrorList {
     }
 
     /// Whether further errors are dropped: validation may stop.
-    #[must_use]
     pub const fn is_full(&self) -> bool {
         self.dropped.is_some()
     }
 
     /// The number of errors.
-    #[must_use]
     pub const fn len(&self) -> usize {
         self.errors.len()
     }
 
     /// Whether the object is valid.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.errors.is_empty()
     }
@@ -78,7 +74,6 @@ impl ErrorList {
     }
 
     /// The message of the 422 response; `kind` is `Kind.group`. Errors with equal text are printed once.
-    #[must_use]
     pub fn invalid_message(&self, kind: &str, name: &str) -> String {
         let name = quoted(&excerpt::cut(name, MAX_NAME_BYTES));
         if self.is_empty() {

@@ -29,13 +29,11 @@ static SIMILAR_KEY: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Whether an annotation with this key declares interceptors.
-#[must_use]
 pub fn declares_interceptors(key: &str) -> bool {
     key == LIST_ANNOTATION || name_in_key(key).is_some()
 }
 
 /// Whether the key looks like a misspelling of one that declares interceptors.
-#[must_use]
 pub fn is_misspelled_key(key: &str) -> bool {
     !declares_interceptors(key) && SIMILAR_KEY.is_match(key)
 }

@@ -38,7 +38,6 @@ pub struct Declarations<'a> {
 
 impl<'a> Declarations<'a> {
     /// Those of a pod that has only these annotations.
-    #[must_use]
     pub fn of_annotations(annotations: &'a BTreeMap<String, String>) -> Self {
         let pairs = annotations.iter();
         Self {
@@ -48,7 +47,6 @@ impl<'a> Declarations<'a> {
     }
 
     /// Those of the pod itself. It is JSON because typed clients drop the fields of other Kubernetes versions.
-    #[must_use]
     pub fn of_pod(pod: &'a Value) -> Self {
         let items = |pointer: &str| {
             pod.pointer(pointer)
@@ -87,7 +85,6 @@ impl<'a> Declarations<'a> {
     }
 
     /// Whether the pod's spec or annotations name this interceptor.
-    #[must_use]
     pub fn names(&self, name: &str) -> bool {
         let annotations = self.annotations.iter();
         annotations

@@ -38,7 +38,6 @@ impl InvalidHook {
 }
 
 /// Whether the hook calls the pod or runs a Job. Either may take the pod out of service for good, whereas a wait is harmless.
-#[must_use]
 pub const fn calls_or_runs_job(spec: &EvictionHookSpec) -> bool {
     spec.http.is_some() || spec.job.is_some()
 }
@@ -80,7 +79,6 @@ impl Selection {
     }
 
     /// The selection of a hook that selects a pod with these labels. Other hooks are not compiled.
-    #[must_use]
     pub fn of_pod(hook: &EvictionHook, labels: &BTreeMap<String, String>) -> Option<Self> {
         if !may_match(hook.spec.pod_selector.as_ref()?, labels) {
             return None;
@@ -90,26 +88,22 @@ impl Selection {
 
     /// Whether the hook acts on a pod with these labels. The caller compares the namespaces. The pods of hooks' Jobs are
     /// never selected, and a deleted hook selects nothing, even if a finalizer keeps it.
-    #[must_use]
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         !self.is_deleted && !labels.contains_key(NAME_LABEL) && matches(&self.pods, labels)
     }
 
     /// Whether a selected pod goes after the others of its group.
-    #[must_use]
     pub fn is_last(&self, labels: &BTreeMap<String, String>) -> bool {
         self.last.as_ref().is_some_and(|last| matches(last, labels))
     }
 
     /// How many of `members` may be unavailable; `None` for a hook without a group.
-    #[must_use]
     pub fn max_unavailable(&self, members: usize) -> Option<usize> {
         let limit = self.group.as_ref()?.max_unavailable.as_ref();
         Some(max_unavailable(limit, members).unwrap_or(1))
     }
 
     /// The hook as an entry of [`Declarations::rules`](super::Declarations::rules).
-    #[must_use]
     pub fn source(&self) -> RuleSource<'_> {
         RuleSource {
             name: &self.interceptor,
@@ -133,7 +127,6 @@ pub fn compile_expression(source: &str) -> Result<Expression, CompileError> {
 
 /// The misspelled fields and the comparisons of different types in `when` and `wait.until`, each with its field. Blocks for
 /// milliseconds.
-#[must_use]
 pub fn expression_warnings(spec: &EvictionHookSpec) -> Vec<String> {
     let Ok(Conditions { when, until, .. }) = Conditions::compile(spec) else {
         return Vec::new();

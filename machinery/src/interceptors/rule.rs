@@ -54,7 +54,6 @@ impl Rule {
     }
 
     /// Whether both selectors match.
-    #[must_use]
     pub fn selects(&self, namespace: Option<&Namespace>, labels: &BTreeMap<String, String>) -> bool {
         let none = BTreeMap::new();
         let namespace_labels = namespace
@@ -67,13 +66,11 @@ impl Rule {
     }
 
     /// Whether matching needs the complete pod.
-    #[must_use]
     pub fn has_conditions(&self) -> bool {
         !self.conditions.is_empty()
     }
 
     /// The pod selector in the syntax of the `labelSelector` parameter.
-    #[must_use]
     pub fn pod_selector(&self) -> String {
         self.pods.to_string()
     }
@@ -90,7 +87,6 @@ impl Rule {
     }
 
     /// As [`Self::conditions_hold`] for each of the rules, but faster.
-    #[must_use]
     pub fn conditions_of_each_hold(
         rules: &[&Self],
         pod: &Value,

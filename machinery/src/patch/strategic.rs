@@ -99,9 +99,6 @@ pub fn apply(document: &Value, patch: &[u8], schema: &Structural) -> Result<Patc
 }
 
 /// Applies a patch to an object at a place.
-///
-/// # Errors
-/// As for [`apply`].
 pub fn apply_at(document: &Value, patch: &[u8], place: &impl Place) -> Result<Patched, PatchError> {
     let decoded = codec::json::decode(patch).map_err(PatchError::Decode)?;
     let Value::Object(patch) = decoded.value else {

@@ -199,7 +199,6 @@ impl<'a> Linter<'a> {
         Type::Unknown
     }
 
-    /// The types of the items of a list.
     fn items(&self, list: &Type<'a>) -> Vec<Type<'a>> {
         match list {
             Type::Items(items) => items.clone(),

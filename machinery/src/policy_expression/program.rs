@@ -105,7 +105,6 @@ impl Program {
     }
 
     /// The expression as written.
-    #[must_use]
     pub fn source(&self) -> &str {
         &self.source
     }

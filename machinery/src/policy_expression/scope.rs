@@ -25,7 +25,6 @@ impl Input {
 /// A variable that is itself an expression: `variables.name`.
 #[derive(Debug)]
 pub struct Composed {
-    /// The name.
     pub name: String,
     /// The expression, or why it cannot be compiled.
     pub program: Result<Program, CompileError>,
@@ -58,7 +57,6 @@ pub struct Scope<'s> {
 
 impl<'s> Scope<'s> {
     /// Starts the evaluation. `decisions` are the answers to authorization checks that are known.
-    #[must_use]
     pub const fn new(input: &'s Input, composed: &'s [Composed], decisions: &'s Decisions) -> Self {
         Self {
             input,
@@ -72,9 +70,6 @@ impl<'s> Scope<'s> {
 
     /// Evaluates an expression and subtracts what it cost from the budget. The inner error is one of the expression, in the
     /// words of Kubernetes.
-    ///
-    /// # Errors
-    /// See [`Stop`].
     pub fn evaluate(&mut self, program: &Program, budget: &mut u64) -> Result<Result<Value, String>, Stop> {
         let (outcome, cost) = self.run(program);
         let cost = cost.saturating_add(std::mem::take(&mut self.composed_cost));

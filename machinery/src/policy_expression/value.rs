@@ -31,11 +31,8 @@ pub enum Value {
     Double(f64),
     /// Text.
     String(Arc<str>),
-    /// Bytes.
     Bytes(Arc<[u8]>),
-    /// A list.
     List(Arc<Vec<Value>>),
-    /// A map.
     Map(Arc<Map>),
     /// A length of time.
     Duration(SignedDuration),
@@ -43,7 +40,6 @@ pub enum Value {
     Timestamp(Timestamp),
     /// A type, by name.
     Type(Arc<str>),
-    /// An optional value.
     Optional(Option<Arc<Value>>),
     /// A message that the expression constructed, such as `Object.spec{}`.
     Struct(Arc<Struct>),
@@ -53,7 +49,6 @@ pub enum Value {
     Ip(std::net::IpAddr),
     /// A range of IP addresses.
     Cidr(Cidr),
-    /// A URL.
     Url(Arc<Url>),
     /// A semantic version.
     Semver(Arc<semver::Version>),
@@ -86,13 +81,11 @@ pub enum Key {
 pub struct Struct {
     /// The name of its type: `Object`, `Object.spec`, `JSONPatch`.
     pub type_name: String,
-    /// Its fields.
     pub fields: BTreeMap<String, Value>,
 }
 
 impl Key {
     /// The value of the key.
-    #[must_use]
     pub fn value(&self) -> Value {
         match self {
             Self::Bool(bool) => Value::Bool(*bool),
@@ -103,7 +96,6 @@ impl Key {
     }
 
     /// The key that a value is; `None` if values of its type cannot be keys.
-    #[must_use]
     pub fn of(value: &Value) -> Option<Self> {
         match value {
             Value::Bool(bool) => Some(Self::Bool(*bool)),
@@ -116,7 +108,6 @@ impl Key {
 }
 
 /// The entry at a key. Numbers of different types are equal if they have the same value.
-#[must_use]
 pub(super) fn entry<'a>(map: &'a Map, key: &Value) -> Option<&'a Value> {
     if let Some(value) = Key::of(key).and_then(|key| map.get(&key)) {
         return Some(value);
@@ -135,7 +126,6 @@ pub(super) fn entry<'a>(map: &'a Map, key: &Value) -> Option<&'a Value> {
 }
 
 /// The integer that a floating point number is, if it is one.
-#[must_use]
 pub(super) fn whole(double: f64) -> Option<i64> {
     // Both limits are exact in floating point.
     #[expect(
@@ -148,7 +138,6 @@ pub(super) fn whole(double: f64) -> Option<i64> {
 
 impl Value {
     /// A value of JSON. Integers that fit are `int`, as in Kubernetes.
-    #[must_use]
     pub fn from_json(json: &Json) -> Self {
         match json {
             Json::Null => Self::Null,
@@ -199,8 +188,6 @@ impl Value {
         })
     }
 
-    /// The name of the type.
-    #[must_use]
     pub fn type_name(&self) -> &str {
         match self {
             Self::Null => "null_type",
@@ -235,7 +222,6 @@ impl Value {
     }
 
     /// Whether the value is the zero of its type.
-    #[must_use]
     pub fn is_zero(&self) -> bool {
         match self {
             Self::Null => true,
@@ -255,7 +241,6 @@ impl Value {
     }
 
     /// The size as the cost of operations counts it: characters, bytes, items or entries, and 1 for all others.
-    #[must_use]
     pub fn size(&self) -> u64 {
         let size = match self {
             Self::String(text) => text.chars().count(),
@@ -275,7 +260,6 @@ impl Value {
     }
 
     /// Whether two values are equal. Values of different types are not, except numbers.
-    #[must_use]
     pub fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) | (Self::Optional(None), Self::Optional(None)) => true,
@@ -324,7 +308,6 @@ impl Value {
     }
 
     /// The order of two values; `None` if they have none: they differ in type, or one is not a number.
-    #[must_use]
     pub fn compare(&self, other: &Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a), Self::Int(b)) => Some(a.cmp(b)),

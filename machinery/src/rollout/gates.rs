@@ -100,7 +100,6 @@ impl Gates {
     }
 
     /// Whether a gate on the node is checked at this time.
-    #[must_use]
     pub fn has(&self, when: &GateTime) -> bool {
         self.on_node.iter().any(|(gate, _)| gate.when == *when)
     }

@@ -8,7 +8,6 @@ use drydock_client::noderollout::{MUTABLE_TEMPLATE_FIELDS, MaintenanceTemplate, 
 use serde_json::{Map, Value, json};
 
 /// The selector that names one node.
-#[must_use]
 pub fn selector_of(node: &str) -> NodeSelector {
     NodeSelector {
         node_selector_terms: vec![NodeSelectorTerm {
@@ -23,7 +22,6 @@ pub fn selector_of(node: &str) -> NodeSelector {
 }
 
 /// The spec that drains `node` with the options of the template, and with its defaults.
-#[must_use]
 pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenanceSpec {
     // The pattern is exhaustive, so that a new option cannot be forgotten.
     let MaintenanceTemplate {
@@ -60,7 +58,6 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
 }
 
 /// [`child_spec`], with the options that a rollout has outside its template.
-#[must_use]
 pub fn maintenance_spec(spec: &NodeRolloutSpec, node: &str) -> NodeMaintenanceSpec {
     NodeMaintenanceSpec {
         load_balancers: spec.load_balancers.clone(),
@@ -69,7 +66,6 @@ pub fn maintenance_spec(spec: &NodeRolloutSpec, node: &str) -> NodeMaintenanceSp
 }
 
 /// The fields of the template that may change and are set.
-#[must_use]
 pub fn mutable_options(template: &MaintenanceTemplate) -> Map<String, Value> {
     let all = json!(template);
     let fields = MUTABLE_TEMPLATE_FIELDS.into_iter();
@@ -79,7 +75,6 @@ pub fn mutable_options(template: &MaintenanceTemplate) -> Map<String, Value> {
 }
 
 /// The template without the fields that may change.
-#[must_use]
 pub fn immutable_options(template: &MaintenanceTemplate) -> MaintenanceTemplate {
     MaintenanceTemplate {
         unmanaged_pods: None,

@@ -8,7 +8,6 @@ use crate::expression::{Expression, schemas};
 
 /// The misspelled fields and the comparisons of different types in the gates and the trigger, each with its field. Blocks
 /// for milliseconds.
-#[must_use]
 pub fn expression_warnings(spec: &NodeRolloutSpec) -> Vec<String> {
     let lint = |field: &str, source: &str, variable, schema| {
         let compiled = Expression::compile_over(&[variable], source);

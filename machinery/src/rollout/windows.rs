@@ -65,19 +65,16 @@ impl Windows {
     }
 
     /// Whether a node may start.
-    #[must_use]
     pub fn is_open(&self, now: Timestamp) -> bool {
         self.0.is_empty() || self.periods(now).any(|period| period.contains(&now))
     }
 
     /// When the next window opens; `None` while one is open.
-    #[must_use]
     pub fn next_opening(&self, now: Timestamp) -> Option<Timestamp> {
         self.opening(now).filter(|start| *start > now)
     }
 
     /// The start of the window that is open at this time, or else of the next one; `None` without windows.
-    #[must_use]
     pub fn opening(&self, at: Timestamp) -> Option<Timestamp> {
         self.periods(at).map(|period| period.start).min()
     }

@@ -24,7 +24,6 @@ pub enum SchemaError {
     Keyword {
         /// Where in the schema.
         path: String,
-        /// The keyword.
         keyword: &'static str,
     },
     /// The items of a list map do not have its key fields.

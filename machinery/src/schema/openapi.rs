@@ -28,7 +28,6 @@ pub enum Dialect {
 
 impl Dialect {
     /// A reference to a published schema.
-    #[must_use]
     pub fn reference(self, definition: &str) -> Value {
         let name = self.published(definition);
         match self {
@@ -48,7 +47,6 @@ impl Dialect {
 
 /// The published form of a schema. Parts that have a definition of their own become references; the schema itself does
 /// not.
-#[must_use]
 pub fn schema(schema: &Structural, dialect: Dialect) -> Value {
     let mut written = schema.annotations.clone();
     if let Some(default) = &schema.default {
@@ -135,7 +133,6 @@ fn part(structural: &Structural, dialect: Dialect) -> Value {
 }
 
 /// The schema of the list of a kind; `item` is the definition of its items.
-#[must_use]
 pub fn list_schema(kind: &str, item: &str, dialect: Dialect) -> Value {
     let metadata = part(&list_meta(), dialect);
     let items = match dialect {
@@ -158,7 +155,6 @@ pub fn list_schema(kind: &str, item: &str, dialect: Dialect) -> Value {
 /// The types shared by all APIs, by upstream name: `ObjectMeta`, `ManagedFieldsEntry`, `OwnerReference`, `FieldsV1`,
 /// `Time`, `ListMeta`, `DeleteOptions`, `Preconditions`, `Status`, `StatusDetails`, `StatusCause`, `WatchEvent`, `Patch`
 /// and `RawExtension`.
-#[must_use]
 pub fn definitions(dialect: Dialect) -> Map<String, Value> {
     let mut written = Map::new();
     for root in [

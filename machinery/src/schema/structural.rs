@@ -27,17 +27,13 @@ pub enum Shape {
     Any,
     /// `true` or `false`.
     Boolean,
-    /// An integer.
     Integer(Width),
-    /// A number.
     Number,
-    /// A string.
     String,
     /// An RFC 3339 time, normalized to whole seconds in UTC.
     Time,
     /// An integer or a string.
     IntOrString,
-    /// A list.
     List(Box<List>),
     /// A struct, a map, or both.
     Object(Box<ObjectShape>),
@@ -52,7 +48,6 @@ pub enum Width {
     Int64,
 }
 
-/// A list.
 #[derive(Debug, Clone, PartialEq)]
 pub struct List {
     /// The schema of the items.
@@ -87,7 +82,6 @@ pub struct ObjectShape {
     pub is_atomic: bool,
 }
 
-/// A field of a struct.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Field {
     /// The name in JSON.
@@ -113,7 +107,6 @@ pub(super) enum Omit {
 
 impl Structural {
     /// A schema that accepts any value.
-    #[must_use]
     pub fn any() -> Self {
         Self {
             shape: Shape::Any,
@@ -140,7 +133,6 @@ impl Structural {
 
 impl ObjectShape {
     /// A field of the struct.
-    #[must_use]
     pub fn field(&self, name: &str) -> Option<&Field> {
         let at = self
             .fields
@@ -150,7 +142,6 @@ impl ObjectShape {
     }
 
     /// The schema of the value under a key: of the field with that name, or of other keys.
-    #[must_use]
     pub fn child(&self, name: &str) -> Option<&Structural> {
         self.field(name)
             .map(|field| &field.schema)

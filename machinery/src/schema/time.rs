@@ -6,10 +6,6 @@ use crate::decode_error::DecodeError;
 pub(super) const ZERO: &str = "0001-01-01T00:00:00Z";
 
 /// The time in whole seconds and UTC, or `None` if `text` already has that form.
-///
-/// # Errors
-///
-/// [`DecodeError::TimeSyntax`], [`DecodeError::TimeRange`] or [`DecodeError::TimeTrailing`].
 pub(crate) fn normalized(text: &str) -> Result<Option<String>, DecodeError> {
     let mut reader = Reader { text, at: 0 };
     let year = reader.digits(4, "2006")?;

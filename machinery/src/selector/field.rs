@@ -17,7 +17,6 @@ pub enum FieldSelectorError {
     Syntax {
         /// The whole text.
         selector: String,
-        /// The term.
         term: String,
     },
     /// A backslash before a character that cannot be escaped.
@@ -49,7 +48,6 @@ pub struct FieldSelector {
 
 impl FieldSelector {
     /// A selector that matches everything.
-    #[must_use]
     pub const fn everything() -> Self {
         Self { terms: Vec::new() }
     }
@@ -96,7 +94,6 @@ impl FieldSelector {
     }
 
     /// Whether it matches everything.
-    #[must_use]
     pub const fn is_everything(&self) -> bool {
         self.terms.is_empty()
     }
@@ -124,7 +121,6 @@ impl FieldSelector {
     }
 
     /// The value that a term requires of a field, if any. A list by name then reads a single object.
-    #[must_use]
     pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms
             .iter()

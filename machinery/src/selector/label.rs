@@ -104,25 +104,20 @@ impl Requirement {
     }
 
     /// The label key.
-    #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The operator.
-    #[must_use]
     pub const fn operator(&self) -> Operator {
         self.operator
     }
 
     /// The values of the operator, sorted.
-    #[must_use]
     pub fn values(&self) -> &[String] {
         &self.values
     }
 
     /// Whether a label with this value, or an absent label, satisfies the requirement.
-    #[must_use]
     pub fn matches(&self, label: Option<&str>) -> bool {
         let has = |label: &str| self.values.binary_search_by_key(&label, String::as_str).is_ok();
         match self.operator {
@@ -207,7 +202,6 @@ pub struct Selector {
 
 impl Selector {
     /// A selector that matches everything.
-    #[must_use]
     pub const fn everything() -> Self {
         Self {
             requirements: Vec::new(),
@@ -223,13 +217,11 @@ impl Selector {
     }
 
     /// The requirements, sorted by key.
-    #[must_use]
     pub fn requirements(&self) -> &[Requirement] {
         &self.requirements
     }
 
     /// Whether it matches everything.
-    #[must_use]
     pub const fn is_everything(&self) -> bool {
         self.requirements.is_empty()
     }
@@ -299,7 +291,6 @@ impl TryFrom<&LabelSelector> for Selector {
 
 /// False if the selector does not match the labels. It validates and allocates nothing, so it is far cheaper than compiling
 /// a selector for one use. An invalid selector may match.
-#[must_use]
 pub fn may_match(selector: &LabelSelector, labels: &BTreeMap<String, String>) -> bool {
     let is_met = |requirement: &LabelSelectorRequirement| {
         let label = labels.get(&requirement.key);
@@ -319,7 +310,6 @@ pub fn may_match(selector: &LabelSelector, labels: &BTreeMap<String, String>) ->
 }
 
 /// Validates a `metav1.LabelSelector`.
-#[must_use]
 pub fn validate_label_selector(selector: &LabelSelector, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let pairs_path = path.child("matchLabels");

@@ -122,8 +122,6 @@ fn operator(text: &str) -> Option<Operator> {
     }
 }
 
-/// Validates a node selector.
-#[must_use]
 pub fn validate_node_selector(selector: &NodeSelector, path: &FieldPath) -> ErrorList {
     let path = path.child("nodeSelectorTerms");
     if selector.node_selector_terms.is_empty() {

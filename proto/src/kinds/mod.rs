@@ -142,7 +142,6 @@ pub struct Version {
 
 impl Version {
     /// The stored version: it has the shape of the hub.
-    #[must_use]
     pub const fn stored(name: &'static str, spec: fn() -> Value, status: fn() -> Value) -> Self {
         Self {
             name,
@@ -178,20 +177,17 @@ pub struct Kind {
 
 impl Kind {
     /// Whether objects live in namespaces.
-    #[must_use]
     pub const fn is_namespaced(&self) -> bool {
         matches!(self.scope, Scope::Namespaced)
     }
 
     /// The version of the kind's own resource with this name.
-    #[must_use]
     pub fn version(&self, name: &str) -> Option<&'static Version> {
         let mut versions = self.versions.iter().filter(|version| version.alias.is_none());
         versions.find(|version| version.name == name)
     }
 
     /// The names of the kind's resource.
-    #[must_use]
     pub const fn names(&self) -> Names {
         Names {
             kind: self.kind,

@@ -38,7 +38,6 @@ pub(crate) fn violation<T>(rule: &'static str, detail: String) -> Result<T, Viol
 pub enum Call {
     /// A transaction; none if its outcome is unknown.
     Transact(Transaction, Option<Outcome>),
-    /// A get.
     Get(Key, Found),
     /// A scan of the newest state.
     Scan(KeyRange, Scan),

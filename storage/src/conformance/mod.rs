@@ -49,13 +49,11 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const GROUP: &str = "example.com";
 
 /// The key of a namespaced thing.
-#[must_use]
 pub fn key(namespace: &str, name: &str) -> Key {
     Key::new(GROUP, "things", namespace, name).unwrap()
 }
 
 /// The key of the thing with this name in the namespace `a`.
-#[must_use]
 pub fn thing(name: &str) -> Key {
     key("a", name)
 }
@@ -66,7 +64,6 @@ pub(crate) fn things() -> KeyRange {
 }
 
 /// A value with `text` as its payload.
-#[must_use]
 pub fn value(text: &str) -> Value {
     Value {
         bytes: Bytes::copy_from_slice(text.as_bytes()),
@@ -121,7 +118,6 @@ pub(crate) async fn scan_all<S: Store>(store: &S, range: &KeyRange, at: At) -> S
     store.scan(range, at, Page::default()).await.unwrap()
 }
 
-/// The names in a scan.
 pub(crate) fn names(scan: &Scan) -> Vec<&str> {
     scan.entries.iter().map(|(key, _)| key.name()).collect()
 }

@@ -6,7 +6,6 @@ use crate::{Event, EventKind, Key, KeyRange, Revision, Signal};
 /// A watch and the signals it delivered.
 #[derive(Debug, Clone)]
 pub struct RecordedWatch {
-    /// The range.
     pub range: KeyRange,
     /// The first revision of interest.
     pub first: Revision,

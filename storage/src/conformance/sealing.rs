@@ -28,7 +28,6 @@ impl Seal for Changing {
 ///
 /// # Panics
 /// Two keys have the same name, or one has a name that none can have.
-#[must_use]
 pub fn static_keys(kind: CipherKind, keys: &[(&str, u8)]) -> Provider {
     let keys = keys
         .iter()
@@ -40,7 +39,6 @@ pub fn static_keys(kind: CipherKind, keys: &[(&str, u8)]) -> Provider {
 }
 
 /// The rule that every value is sealed by these providers, the first of which seals.
-#[must_use]
 pub fn for_everything(providers: Vec<Provider>) -> Vec<Rule> {
     vec![Rule {
         resources: vec!["*.*".to_owned()],
@@ -49,7 +47,6 @@ pub fn for_everything(providers: Vec<Provider>) -> Vec<Rule> {
 }
 
 /// The rule that every value is sealed by AES-GCM with [`static_keys`].
-#[must_use]
 pub fn rules(keys: &[(&str, u8)]) -> Vec<Rule> {
     for_everything(vec![static_keys(CipherKind::AesGcm, keys)])
 }

@@ -58,9 +58,6 @@ impl Own {
 }
 
 /// Asks these members for their time. Returns those that did not tell it.
-///
-/// # Errors
-/// [`EtcdOpenError::ClocksApart`].
 pub(super) async fn check(
     endpoints: impl Iterator<Item = &String>,
     pem: &Pem,

@@ -37,16 +37,10 @@ pub enum EtcdOpenError {
     NoEndpoint,
     /// An endpoint is not a client URL, or plain and TLS endpoints are mixed.
     #[error("{endpoint:?} is not http://HOST:PORT, or not https://HOST:PORT like the others")]
-    Endpoint {
-        /// The endpoint.
-        endpoint: String,
-    },
+    Endpoint { endpoint: String },
     /// The prefix is not a path.
     #[error("the prefix {prefix:?} is not a path such as /registry/drydock")]
-    Prefix {
-        /// The prefix.
-        prefix: String,
-    },
+    Prefix { prefix: String },
     /// A file of TLS cannot be read.
     #[error("a file for TLS to etcd cannot be read")]
     Files(#[source] io::Error),
@@ -56,7 +50,6 @@ pub enum EtcdOpenError {
     /// A connection cannot be set up.
     #[error("a connection to {endpoint} cannot be set up: {reason}")]
     Connection {
-        /// The endpoint.
         endpoint: String,
         /// Why.
         reason: String,
@@ -70,7 +63,6 @@ pub enum EtcdOpenError {
     /// A member is too old.
     #[error("etcd at {endpoint} has version {found}, {}.{} or newer is needed", OLDEST.0, OLDEST.1)]
     TooOld {
-        /// The endpoint.
         endpoint: String,
         /// Its version.
         found: String,
@@ -86,7 +78,6 @@ pub enum EtcdOpenError {
     /// The prefix holds keys and no marker: somebody else's.
     #[error("the prefix {prefix} contains keys of another product, such as {key}: choose another one")]
     Foreign {
-        /// The prefix.
         prefix: String,
         /// One of the keys.
         key: String,
@@ -94,21 +85,16 @@ pub enum EtcdOpenError {
     /// The prefix is inside of that of another store.
     #[error("the prefix {prefix} is below {outer}, which is the prefix of another store: choose another one")]
     Nested {
-        /// The prefix.
         prefix: String,
         /// The prefix of the other store.
         outer: String,
     },
     /// The marker is not ours.
     #[error("the key {prefix} was not written by this product: choose another prefix")]
-    OtherProduct {
-        /// The prefix.
-        prefix: String,
-    },
+    OtherProduct { prefix: String },
     /// The prefix was written by a newer version.
     #[error("the prefix {prefix} has format {found}, this version reads formats up to {supported}")]
     NewerFormat {
-        /// The prefix.
         prefix: String,
         /// Its format.
         found: u32,
@@ -133,10 +119,7 @@ pub enum EtcdOpenError {
         "the prefix {prefix} contains an import that is not finished: repeat the import, which replaces what it wrote, or remove \
          it with etcdctl del {prefix} and etcdctl del --prefix {prefix}/"
     )]
-    ImportUnfinished {
-        /// The prefix.
-        prefix: String,
-    },
+    ImportUnfinished { prefix: String },
     /// The clocks of two members are apart.
     #[error(
         "the clocks of {first} and {second} are at least {} s apart, at most {} s are accepted: synchronise the clocks of the \
@@ -153,10 +136,7 @@ pub enum EtcdOpenError {
     },
     /// An import needs a prefix without a store.
     #[error("the prefix {prefix} already contains a store: import into another one, or remove it first")]
-    NotEmpty {
-        /// The prefix.
-        prefix: String,
-    },
+    NotEmpty { prefix: String },
     /// etcd refuses a request.
     #[error("etcd rejects a request: {reason}")]
     Refused {

@@ -94,7 +94,6 @@ impl Failure {
         matches!(self, Self::NotSent(_) | Self::Doubtful(_) | Self::Busy)
     }
 
-    /// The error of a read.
     pub(super) fn of_read(self) -> StoreError {
         match self {
             Self::Doubtful(reason) => StoreError::Unavailable { reason },
@@ -102,7 +101,6 @@ impl Failure {
         }
     }
 
-    /// The error of a write.
     pub(super) fn of_write(self) -> StoreError {
         match self {
             Self::NoSpace => Limit::Etcd.reached(NO_SPACE),

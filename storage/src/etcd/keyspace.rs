@@ -69,7 +69,6 @@ impl Keyspace {
         format!("{}.nothing", self.prefix)
     }
 
-    /// The key of an object.
     pub(super) fn object(&self, key: &Key) -> String {
         format!("{}{key}", self.root)
     }

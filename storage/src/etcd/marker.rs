@@ -136,7 +136,6 @@ impl Marker {
         *sync::read(&self.written)
     }
 
-    /// Its bytes.
     pub(super) fn bytes(&self) -> Vec<u8> {
         serde_json::to_vec(&*sync::read(&self.content)).unwrap_or_default()
     }

@@ -70,7 +70,6 @@ pub(super) struct Members {
 
 /// An answer with the header that every answer of etcd has.
 pub(super) trait Answer {
-    /// The header.
     fn header(&self) -> Option<&ResponseHeader>;
 }
 
@@ -123,7 +122,6 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The revision in an answer.
 pub(super) fn revision_of(answer: &impl Answer) -> Revision {
     let revision = answer.header().map_or(0, ResponseHeader::revision);
     Revision(u64::try_from(revision).unwrap_or_default())
@@ -226,7 +224,6 @@ impl Members {
         outcome
     }
 
-    /// All members.
     pub(super) fn all(&self) -> &[Member] {
         &self.list
     }

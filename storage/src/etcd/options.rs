@@ -79,7 +79,6 @@ pub struct EtcdOptions {
 
 impl EtcdOptions {
     /// The defaults, for the members at `endpoints`.
-    #[must_use]
     pub fn new(endpoints: Vec<String>) -> Self {
         Self {
             endpoints,

@@ -84,7 +84,6 @@ impl Parts {
         }
     }
 
-    /// The value of a key.
     pub(super) fn value(&self, key: &Key, bytes: &[u8]) -> Result<Value, Unreadable> {
         let bytes = Bytes::copy_from_slice(bytes);
         self.records.unplaced_value(key, &bytes).map_err(|error| {
@@ -98,7 +97,6 @@ impl Parts {
         })
     }
 
-    /// The entry of a key.
     pub(super) fn entry(&self, key: &Key, stored: &KeyValue) -> Result<Entry, Unreadable> {
         Ok(Entry {
             value: self.value(key, stored.value())?,
@@ -121,5 +119,4 @@ impl Parts {
     }
 }
 
-/// The parts, shared.
 pub(super) type Shared = Arc<Parts>;

@@ -34,9 +34,6 @@ pub struct EtcdStore {
 
 impl EtcdStore {
     /// Connects to etcd and checks that the prefix can be used. Writes nothing.
-    ///
-    /// # Errors
-    /// [`EtcdOpenError`].
     pub async fn open(options: EtcdOptions) -> Result<(Self, EtcdOpened), EtcdOpenError> {
         let (parts, opened) = open::open(options, Purpose::Serve).await?;
         Ok((Self { parts }, opened))
@@ -51,25 +48,20 @@ impl EtcdStore {
     }
 
     /// The identity of the store. It is provisional, and differs between servers, until the first object is written.
-    #[must_use]
     pub fn uuid(&self) -> uuid::Uuid {
         self.parts.marker.store()
     }
 
     /// The store that was migrated into this one, if any.
-    #[must_use]
     pub fn origin(&self) -> Option<EtcdOrigin> {
         self.parts.marker.origin()
     }
 
     /// Changes of members from now on, for people. A reader that lags misses some.
-    #[must_use]
     pub fn notices(&self) -> broadcast::Receiver<EtcdNotice> {
         self.parts.members.notices.receive()
     }
 
-    /// The metrics.
-    #[must_use]
     pub fn metrics(&self) -> &EtcdMetrics {
         &self.parts.metrics
     }

@@ -65,10 +65,7 @@ pub enum EtcdTransferError {
     #[error(
         "the prefix {prefix} was written by another import or by a server meanwhile: this import is not complete"
     )]
-    Overtaken {
-        /// The prefix.
-        prefix: String,
-    },
+    Overtaken { prefix: String },
     /// No longer returned: an import accepts an etcd at any revision.
     #[error("etcd is at revision {current}, and clients can know revisions up to {needed}")]
     RevisionTooLow {
@@ -99,7 +96,6 @@ pub struct EtcdImportReport {
     pub store: Uuid,
     /// The identity of the store the objects come from.
     pub source: Uuid,
-    /// The revision of the source.
     pub source_revision: u64,
     /// The revision of the new store.
     pub revision: u64,
@@ -194,9 +190,6 @@ pub struct EtcdMigration {
 
 impl EtcdMigration {
     /// Does the work of [`import`] but for its last write.
-    ///
-    /// # Errors
-    /// Those of [`import`].
     pub async fn copy(
         options: EtcdOptions,
         path: &Path,

@@ -237,7 +237,6 @@ impl Records {
         form
     }
 
-    /// The body of a state record.
     pub(crate) fn state_body(&self, key: &Key, value: &Value) -> Result<Vec<u8>, RecordError> {
         Ok(enveloped(&self.state_record(
             key,
@@ -291,7 +290,6 @@ impl Records {
         Ok((!record.seal_key_id.is_empty()).then(|| enveloped(&record)))
     }
 
-    /// The body of a history record.
     pub(crate) fn history_body(
         &self,
         key: &Key,

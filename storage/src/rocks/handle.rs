@@ -26,25 +26,21 @@ impl RocksStore {
     }
 
     /// The metrics of the store.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.parts.metrics
     }
 
     /// The identity of the store.
-    #[must_use]
     pub fn uuid(&self) -> uuid::Uuid {
         self.parts.mark.store()
     }
 
     /// Keys whose value failed its checksum when the store was opened, and that are still there.
-    #[must_use]
     pub fn corrupted(&self) -> Vec<Key> {
         self.parts.published.index().corrupted().cloned().collect()
     }
 
     /// How many values are sealed and did not open.
-    #[must_use]
     pub fn unopened(&self) -> usize {
         self.parts.published.index().sealed().count()
     }

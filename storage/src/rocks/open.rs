@@ -324,7 +324,6 @@ fn refuse_leftovers(folder: &Path) -> Result<(), OpenError> {
 }
 
 /// Whether the directory has a store, in whatever condition. Opening any other directory creates an empty one.
-#[must_use]
 pub fn has_store(folder: &Path) -> bool {
     !matches!(Format::read(folder), Ok(None))
         || has_engine(folder)

@@ -185,7 +185,6 @@ impl PastReads {
         lock(&self.kept).as_ref().map(|kept| kept.walked)
     }
 
-    /// Takes all permits.
     pub(crate) fn take_all_permits(&self) -> OwnedSemaphorePermit {
         let all = u32::try_from(MAX_READS).unwrap();
         Arc::clone(&self.permits).try_acquire_many_owned(all).unwrap()

@@ -32,8 +32,6 @@ pub enum CipherKind {
 }
 
 impl CipherKind {
-    /// The name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::AesGcm => "aesgcm",
@@ -43,7 +41,6 @@ impl CipherKind {
     }
 
     /// What every stored value of this cipher begins with; the name of the key and a colon follow.
-    #[must_use]
     pub fn prefix(self) -> &'static str {
         match self {
             Self::AesGcm => "k8s:enc:aesgcm:v1:",
@@ -53,7 +50,6 @@ impl CipherKind {
     }
 
     /// The lengths a key may have, in bytes.
-    #[must_use]
     pub fn key_lengths(self) -> &'static [usize] {
         match self {
             Self::AesGcm | Self::AesCbc => &[16, 24, 32],

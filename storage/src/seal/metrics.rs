@@ -125,7 +125,6 @@ pub struct SealMetrics {
 
 impl SealMetrics {
     /// For the server with this id, of which only a hash is shown.
-    #[must_use]
     pub fn new(server_id: &str) -> Self {
         Self {
             server: hash(server_id),

@@ -61,9 +61,6 @@ pub trait Seal: Send + Sync + 'static {
     fn seal(&self, key: &str, plain: Vec<u8>) -> Result<Sealed, SealError>;
 
     /// Opens a payload stored under `key`. May wait for a key service, but only for the first value under one of its keys.
-    ///
-    /// # Errors
-    /// [`SealError`].
     fn open(&self, key: &str, key_id: &str, sealed: Vec<u8>) -> Result<Vec<u8>, SealError>;
 
     /// Whether the payload was sealed by anything but what [`Seal::seal`] uses now, so that a write should replace it.

@@ -22,7 +22,6 @@ pub struct StaticKey {
 
 impl StaticKey {
     /// A key; none if it has a length that the cipher does not take.
-    #[must_use]
     pub fn new(kind: CipherKind, name: &str, secret: &Zeroizing<Vec<u8>>) -> Option<Self> {
         Some(Self {
             prefix: format!("{}{name}:", kind.prefix()),
@@ -40,7 +39,6 @@ impl fmt::Debug for StaticKey {
 /// The keys of a cipher, the one that seals first.
 #[derive(Debug)]
 pub struct StaticKeys {
-    /// Their cipher.
     pub kind: CipherKind,
     /// The keys; never empty.
     pub keys: Vec<StaticKey>,
@@ -110,7 +108,6 @@ fn resource_of(key: &str) -> String {
 
 impl Sealer {
     /// With its first rules. `generation` is counted up by them, too: see [`Seal::generation`].
-    #[must_use]
     pub fn new(rules: Vec<Rule>, generation: Arc<AtomicU64>, metrics: SealMetrics) -> Self {
         Self {
             rules: ArcSwap::from_pointee(rules),
@@ -125,14 +122,11 @@ impl Sealer {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The metrics.
-    #[must_use]
     pub fn metrics(&self) -> &SealMetrics {
         &self.metrics
     }
 
     /// The key services in force, in the order of the configuration.
-    #[must_use]
     pub fn key_services(&self) -> Vec<Arc<Kms>> {
         key_services(&self.rules.load())
     }
@@ -143,7 +137,6 @@ impl Sealer {
 }
 
 /// The key services of some rules, each once, in the order of the rules.
-#[must_use]
 pub fn key_services(rules: &[Rule]) -> Vec<Arc<Kms>> {
     let mut services: Vec<Arc<Kms>> = Vec::new();
     for provider in rules.iter().flat_map(|rule| &rule.providers) {

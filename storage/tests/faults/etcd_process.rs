@@ -95,7 +95,6 @@ impl EtcdProcess {
         }
     }
 
-    /// A store in it.
     pub(crate) async fn store(&self) -> EtcdStore {
         EtcdStore::open(self.options()).await.unwrap().0
     }

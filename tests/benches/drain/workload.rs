@@ -15,7 +15,6 @@ pub(crate) const POOL: &str = "drain";
 /// What differs between the pods of scenarios.
 #[derive(Clone, Copy)]
 pub(crate) struct Workload {
-    /// The namespace.
     pub(crate) namespace: &'static str,
     /// The prefix of names, and the label `app`.
     pub(crate) app: &'static str,
@@ -28,12 +27,10 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// The name of a pod.
     pub(crate) fn pod_name(&self, number: u64) -> String {
         format!("{}-{number}", self.app)
     }
 
-    /// The path of its pods.
     pub(crate) fn pods_path(&self) -> String {
         format!("/api/v1/namespaces/{}/pods", self.namespace)
     }
@@ -89,7 +86,6 @@ impl Workload {
     }
 }
 
-/// The name of a node.
 pub(crate) fn node_name(number: u64) -> String {
     name_in(POOL, number)
 }
@@ -185,7 +181,6 @@ impl Bench<'_> {
         Ok(created)
     }
 
-    /// Deletes the requests of the namespace.
     pub(crate) async fn delete_requests(&self, namespace: &str) -> Result<()> {
         let path = drydock_tests::objects::requests_of(namespace);
         send(&self.ours, Call::delete(path)).await?;

@@ -36,7 +36,6 @@ const STREAMS: u32 = 1000;
 /// The process.
 pub(crate) struct DoNothing {
     process: Process,
-    /// Its address.
     pub(crate) address: SocketAddr,
 }
 

@@ -33,7 +33,6 @@ fn filled(count: usize, one: impl Fn(usize) -> Value) -> Value {
 /// Each call with the status that it must get, for a namespace whose only request is named `existing`.
 ///
 /// None creates an object: the ledger of a soak would not know it.
-#[must_use]
 pub fn calls(namespace: &str, existing: &str) -> Vec<(Call, u16)> {
     let collection = format!("{ROOT}/namespaces/{namespace}/evictionrequests");
     let post = |body| Call::post(collection.clone(), body);

@@ -75,7 +75,6 @@ impl WebhookAuthorizer {
     }
 
     /// The file for [`super::Options::authorization_config`].
-    #[must_use]
     pub fn config(&self) -> PathBuf {
         self.folder.path().join("authorization.json")
     }

@@ -34,7 +34,6 @@ impl Binaries {
     }
 
     /// The path of one command, such as `kubectl`.
-    #[must_use]
     pub fn command(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }

@@ -121,7 +121,6 @@ impl ChartDefaults {
     }
 
     /// The flags with which to start the controller.
-    #[must_use]
     pub fn flags(&self) -> Vec<&str> {
         self.flags.iter().map(String::as_str).collect()
     }

@@ -98,7 +98,6 @@ impl Default for Options {
 
 impl Options {
     /// The release without its patch, such as `1.37`.
-    #[must_use]
     pub fn minor_release(&self) -> &str {
         let version = &self.kubernetes_version;
         let second_dot = version.match_indices('.').nth(1);
@@ -235,61 +234,51 @@ impl ControlPlane {
     }
 
     /// The id of a component's process, if it runs.
-    #[must_use]
     pub fn process_id(&self, component: Component) -> Option<u32> {
         self.processes.id(&component)
     }
 
     /// The folder with its certificates, kubeconfigs, data and logs.
-    #[must_use]
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
 
     /// Its authorities and credentials.
-    #[must_use]
     pub fn pki(&self) -> &Pki {
         &self.pki
     }
 
     /// The release's binaries.
-    #[must_use]
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
     /// The options that it was started with.
-    #[must_use]
     pub fn options(&self) -> &Options {
         &self.options
     }
 
     /// The client URL of etcd.
-    #[must_use]
     pub fn etcd_url(&self) -> String {
         format!("http://{}", self.addresses.etcd_client)
     }
 
     /// The address of kube-apiserver.
-    #[must_use]
     pub fn apiserver_address(&self) -> SocketAddr {
         self.addresses.apiserver
     }
 
     /// kube-apiserver's URL.
-    #[must_use]
     pub fn url(&self) -> String {
         format!("https://{}", self.addresses.apiserver)
     }
 
     /// The admin's kubeconfig: group `system:masters`.
-    #[must_use]
     pub fn admin_kubeconfig(&self) -> PathBuf {
         self.folder.path().join("admin.kubeconfig")
     }
 
     /// The kubeconfig of `somebody`, a user without role bindings.
-    #[must_use]
     pub fn somebody_kubeconfig(&self) -> PathBuf {
         self.folder.path().join("somebody.kubeconfig")
     }
@@ -325,13 +314,11 @@ impl ControlPlane {
     }
 
     /// `kubectl` with the admin's rights, for more than one call.
-    #[must_use]
     pub fn admin(&self) -> Kubectl {
         self.kubectl_as(self.admin_kubeconfig())
     }
 
     /// `kubectl` with a kubeconfig.
-    #[must_use]
     pub fn kubectl_as(&self, kubeconfig: PathBuf) -> Kubectl {
         let binary = self.binaries.command("kubectl");
         Kubectl {
@@ -476,7 +463,6 @@ impl ControlPlane {
     }
 
     /// The audit log: a line of JSON for each request of Drydock's service accounts.
-    #[must_use]
     pub fn audit_log(&self) -> PathBuf {
         self.folder.path().join("audit.log")
     }

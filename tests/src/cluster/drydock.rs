@@ -190,18 +190,12 @@ impl<'a> Drydock<'a> {
     }
 
     /// Starts the controller on one of its roads, and waits until it leads.
-    ///
-    /// # Errors
-    /// As for [`start_part`](Self::start_part).
     pub async fn start_controller(&self, road: Road) -> Result<()> {
         self.start_command(Part::Controller, self.controller_command(road))
             .await
     }
 
     /// Starts a part with a command from [`command_of`](Self::command_of) that has more flags.
-    ///
-    /// # Errors
-    /// As for [`start_part`](Self::start_part).
     async fn start_command(&self, part: Part, command: Command) -> Result<()> {
         let (folder, lifetime) = (
             self.control_plane().folder().path(),
@@ -355,49 +349,41 @@ impl<'a> Drydock<'a> {
     }
 
     /// The control plane that it joined.
-    #[must_use]
     pub fn control_plane(&self) -> &ControlPlane {
         (*self.control_plane).borrow()
     }
 
     /// The server's address.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The address of the controller's secure port.
-    #[must_use]
     pub fn controller_address(&self) -> SocketAddr {
         self.controller_address
     }
 
     /// The server's serving certificate and key.
-    #[must_use]
     pub fn serving(&self) -> &Credential {
         &self.serving
     }
 
     /// The id of a process, if it runs.
-    #[must_use]
     pub fn process_id(&self, part: Part) -> Option<u32> {
         self.processes.id(&part)
     }
 
     /// The server's data folder.
-    #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.file("drydock-data")
     }
 
     /// The log of a process.
-    #[must_use]
     pub fn log(&self, part: Part) -> PathBuf {
         self.file(&format!("{}.log", part.command()))
     }
 
     /// The kubeconfig of a process, with its service account.
-    #[must_use]
     pub fn kubeconfig(&self, part: Part) -> PathBuf {
         self.file(&format!("{}.kubeconfig", part.command()))
     }
@@ -427,7 +413,6 @@ impl<'a> Drydock<'a> {
     }
 
     /// The command line of a process, for tests that start another one, at another port.
-    #[must_use]
     pub fn command_of(&self, part: Part) -> Command {
         match part {
             Part::ApiServer => self.server_command(

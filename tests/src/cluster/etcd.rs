@@ -63,9 +63,6 @@ impl Etcd {
     }
 
     /// Starts an empty etcd without TLS, whose members all listen on loopback.
-    ///
-    /// # Errors
-    /// As for [`start`](Self::start).
     pub async fn start_plain(count: usize, flags: &[&str]) -> Result<Self> {
         Self::launch(count, flags, false).await
     }
@@ -134,13 +131,11 @@ impl Etcd {
     }
 
     /// The folder with its data and logs.
-    #[must_use]
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
 
     /// The number of members.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.addresses.len()
     }
@@ -175,19 +170,15 @@ impl Etcd {
         Ok(())
     }
 
-    /// The data of a member.
-    #[must_use]
     pub fn data(&self, member: usize) -> PathBuf {
         self.folder.path().join(format!("data-{member}"))
     }
 
     /// The process ID of a member that runs.
-    #[must_use]
     pub fn process_id(&self, member: usize) -> Option<u32> {
         self.processes.id(&member)
     }
 
-    /// Kills a member.
     pub fn kill(&self, member: usize) {
         self.processes.kill(&member);
     }
@@ -209,7 +200,6 @@ impl Etcd {
     }
 
     /// Whether the link of a member can be taken down: each has a network namespace.
-    #[must_use]
     pub fn can_be_cut_off(&self) -> bool {
         self.namespaces.is_some()
     }
@@ -274,7 +264,6 @@ impl Etcd {
     }
 
     /// The command `etcdctl` with the URLs of all members and the certificate of a client.
-    #[must_use]
     pub fn etcdctl_command(&self) -> Command {
         let mut command = Command::new(self.binaries.join("etcdctl"));
         command
@@ -298,21 +287,16 @@ impl Etcd {
     }
 
     /// The folder of `etcd`, `etcdctl` and `etcdutl`.
-    #[must_use]
     pub fn binaries(&self) -> &Path {
         &self.binaries
     }
 
     /// The client URLs.
-    #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.addresses.iter().map(|member| self.url(member)).collect()
     }
 
     /// Replaces the CA and all certificates. A member trusts the new CA once it has restarted.
-    ///
-    /// # Errors
-    /// As for [`renew_certificates`](Self::renew_certificates).
     pub fn replace_authority(&self) -> Result<()> {
         *lock(self.authority.as_ref().context("this etcd has no TLS")?) = Authority::new("etcd")?;
         self.renew_certificates()
@@ -355,7 +339,6 @@ impl Etcd {
     }
 
     /// The path of `ca.crt`, `client.crt` or `client.key`. It stays the same when they are renewed.
-    #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(CERTIFICATES).join(name)
     }
@@ -394,7 +377,6 @@ impl Etcd {
     }
 
     /// The flags of a server that stores its objects in it.
-    #[must_use]
     pub fn server_flags(&self) -> Vec<String> {
         let mut flags = self.tls_flags(["etcd-cafile", "etcd-certfile", "etcd-keyfile"], "client");
         flags.push("--storage-backend=etcd".to_owned());

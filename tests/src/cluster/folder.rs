@@ -89,8 +89,6 @@ impl Folder {
         })
     }
 
-    /// The path.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }

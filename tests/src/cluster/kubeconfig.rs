@@ -14,7 +14,6 @@ pub struct Kubeconfig {
 
 impl Kubeconfig {
     /// For a client certificate. `server` is a URL, `ca` a PEM bundle.
-    #[must_use]
     pub fn with_certificate(server: &str, ca: &str, credential: &Credential) -> Self {
         Self::new(
             server,
@@ -27,7 +26,6 @@ impl Kubeconfig {
     }
 
     /// For a bearer token, such as a service account's.
-    #[must_use]
     pub fn with_token(server: &str, ca: &str, token: &str) -> Self {
         Self::new(server, ca, &json!({ "token": token }))
     }
@@ -57,7 +55,6 @@ impl Kubeconfig {
     }
 
     /// The file's text: JSON, which is YAML too.
-    #[must_use]
     pub fn to_text(&self) -> String {
         format!("{:#}\n", self.document)
     }

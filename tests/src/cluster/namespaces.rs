@@ -53,7 +53,6 @@ fn run(program: &str, arguments: &[&str]) -> Result<()> {
 
 impl Namespaces {
     /// Whether this process may make network namespaces.
-    #[must_use]
     pub fn are_possible() -> bool {
         Command::new("unshare")
             .args(["--net", "ip", "link", "add", "probe", "type", "bridge"])
@@ -140,12 +139,10 @@ impl Namespaces {
     }
 
     /// The address of this process, for a server that must not be at a loopback address.
-    #[must_use]
     pub fn own_address(&self) -> IpAddr {
         self.address(OWN_OCTET)
     }
 
-    /// The address of a member.
     pub(super) fn member_address(&self, member: usize) -> Result<IpAddr> {
         let octet = FIRST_MEMBER_OCTET.checked_add(u8::try_from(member)?);
         Ok(self.address(octet.context("few members")?))

@@ -7,7 +7,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
 
 /// A Node with the given labels, its host name, and room for a thousand pods. kwok makes it Ready and runs its pods.
-#[must_use]
 pub fn node(name: &str, labels: &[(&str, &str)]) -> Node {
     let capacity: BTreeMap<_, _> = [("cpu", "1000"), ("memory", "1Ti"), ("pods", "1000")]
         .map(|(resource, amount)| (resource.to_owned(), Quantity(amount.to_owned())))

@@ -24,7 +24,6 @@ pub struct OnDemand<T> {
 
 impl<T: Send + Sync + 'static> OnDemand<T> {
     /// One that does not run yet.
-    #[must_use]
     pub const fn stopped() -> Self {
         Self {
             running: Mutex::const_new(Weak::new()),

@@ -52,7 +52,6 @@ impl Authority {
     }
 
     /// The authority's own certificate, PEM, for CA bundles.
-    #[must_use]
     pub fn certificate(&self) -> String {
         self.issuer.pem()
     }
@@ -197,9 +196,7 @@ pub struct Pki {
     pub serving: Credential,
     /// Group `system:masters`: all rights.
     pub admin: Credential,
-    /// The controller manager.
     pub controller_manager: Credential,
-    /// The scheduler.
     pub scheduler: Credential,
     /// A user without role bindings: `somebody`.
     pub somebody: Credential,

@@ -90,13 +90,11 @@ impl Process {
     }
 
     /// The process ID, which is also that of its group.
-    #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
     /// The log file.
-    #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
@@ -239,7 +237,6 @@ impl<K: Ord> Processes<K> {
     }
 
     /// The ID of a process, if it was started.
-    #[must_use]
     pub fn id(&self, key: &K) -> Option<u32> {
         lock(&self.0).get(key).map(Process::id)
     }
@@ -256,9 +253,6 @@ impl<K: Ord> Processes<K> {
     }
 
     /// Waits until a process ends. `None` if it was not started.
-    ///
-    /// # Errors
-    /// As for [`stop`](Self::stop).
     pub async fn ended(&self, key: &K, grace: Duration) -> Result<Option<ExitStatus>> {
         match self.remove(key) {
             Some(process) => process.ended(grace).await.map(Some),

@@ -77,13 +77,11 @@ impl<'a> SampleApiServer<'a> {
     }
 
     /// The process IDs of the server and its etcd.
-    #[must_use]
     pub fn process_ids(&self) -> [u32; 2] {
         [self.server.id(), self.etcd.id()]
     }
 
     /// The client URL of its etcd.
-    #[must_use]
     pub fn etcd_url(&self) -> String {
         format!("http://{}", self.etcd_client)
     }

@@ -39,9 +39,6 @@ impl<'a> Server<'a> {
     }
 
     /// The same, with more flags.
-    ///
-    /// # Errors
-    /// As for [`start`](Self::start).
     pub async fn start_with(drydock: &'a Drydock<'a>, name: &str, flags: &[&str]) -> Result<Self> {
         let folder = drydock.control_plane().folder().path().join(name);
         std::fs::create_dir(&folder).with_context(|| format!("create {}", folder.display()))?;
@@ -90,7 +87,6 @@ impl<'a> Server<'a> {
         self.process.stop(&(), STOP_GRACE).await
     }
 
-    /// Kills it.
     pub fn kill(&self) {
         self.process.kill(&());
     }
@@ -118,19 +114,15 @@ impl<'a> Server<'a> {
     }
 
     /// The ID of its process, if it was started.
-    #[must_use]
     pub fn process_id(&self) -> Option<u32> {
         self.process.id(&())
     }
 
-    /// Its address.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The folder with its certificate, data and log.
-    #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }

@@ -62,7 +62,6 @@ impl Webhooks {
 }
 
 /// The path of a webhook in all tests that run no installer.
-#[must_use]
 pub fn secret_path(webhook: AdmissionWebhook) -> String {
     webhook.path(0x7e57)
 }

@@ -234,7 +234,6 @@ pub async fn preconditions_are_checked(api: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-/// A terminating object takes no new finalizer.
 pub async fn a_terminating_object_takes_no_new_finalizer(api: &Endpoint) -> Result<()> {
     let mut wanted = api.maintenance("a");
     wanted["metadata"]["finalizers"] = json!(["example.com/hold"]);

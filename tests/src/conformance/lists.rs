@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::{Endpoint, causes, names, version};
 
-/// An empty list has a resourceVersion.
 pub async fn an_empty_list_has_a_resource_version(api: &Endpoint) -> Result<()> {
     let list = api.caller.get(&api.requests()).await?.expect(200)?;
     assert_eq!(list["kind"], "EvictionRequestList");

@@ -6,7 +6,6 @@
 //! other's objects.
 
 #![expect(
-    clippy::missing_errors_doc,
     clippy::missing_panics_doc,
     clippy::similar_names,
     reason = "rules fail by panicking or with an error, also where JSON has another shape"
@@ -212,7 +211,6 @@ impl Endpoint {
     }
 
     /// An endpoint without kube-apiserver in namespace `default`, for tests with a server of their own.
-    #[must_use]
     pub fn in_default(caller: Caller) -> Self {
         Self {
             caller,
@@ -222,7 +220,6 @@ impl Endpoint {
     }
 
     /// A UID that no other object of this process has.
-    #[must_use]
     pub fn uid(&self) -> String {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         format!(
@@ -232,13 +229,11 @@ impl Endpoint {
     }
 
     /// The full name of a maintenance of this endpoint.
-    #[must_use]
     pub fn name(&self, name: &str) -> String {
         format!("{}-{name}", self.namespace)
     }
 
     /// An idle maintenance with this endpoint's label.
-    #[must_use]
     pub fn maintenance(&self, name: &str) -> Value {
         let mut object = idle_maintenance(&self.name(name), "nowhere");
         object["metadata"]["labels"] = json!({ "endpoint": self.namespace });
@@ -246,19 +241,16 @@ impl Endpoint {
     }
 
     /// A request for a pod of this endpoint's namespace; the pod does not exist.
-    #[must_use]
     pub fn request(&self) -> Value {
         eviction_request(&self.namespace, "pod", &self.uid())
     }
 
     /// The path of all maintenances.
-    #[must_use]
     pub fn maintenances(&self) -> String {
         format!("{ROOT}/nodemaintenances")
     }
 
     /// The path to list or watch this endpoint's maintenances.
-    #[must_use]
     pub fn own(&self) -> String {
         format!(
             "{}?labelSelector=endpoint%3D{}",
@@ -268,13 +260,11 @@ impl Endpoint {
     }
 
     /// The path of a maintenance.
-    #[must_use]
     pub fn path(&self, name: &str) -> String {
         format!("{}/{}", self.maintenances(), self.name(name))
     }
 
     /// The path of the requests in this endpoint's namespace.
-    #[must_use]
     pub fn requests(&self) -> String {
         requests_of(&self.namespace)
     }
@@ -335,7 +325,6 @@ pub fn version(object: &Value) -> Result<u64> {
 }
 
 /// The names of a list's items, in its order.
-#[must_use]
 pub fn names(list: &Value) -> Vec<String> {
     let items = list["items"].as_array().cloned().unwrap_or_default();
     items
@@ -345,7 +334,6 @@ pub fn names(list: &Value) -> Vec<String> {
 }
 
 /// The causes of a Status, as `field: reason`.
-#[must_use]
 pub fn causes(status: &Value) -> Vec<String> {
     let causes = status["details"]["causes"]
         .as_array()

@@ -74,7 +74,6 @@ pub struct Summary {
 
 impl Summary {
     /// Whether no rule was broken.
-    #[must_use]
     pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }

@@ -16,21 +16,18 @@ pub struct Checker {
 
 impl Checker {
     /// For a watch that starts after a revision.
-    #[must_use]
     pub fn after(class: ClassId, revision: u64, bookmarks: bool) -> Self {
         let inner = watch_checker::Checker::after(revision, bookmarks);
         Self { class, inner }
     }
 
     /// For a watch that starts with initial events, which a bookmark ends.
-    #[must_use]
     pub fn initial(class: ClassId) -> Self {
         let inner = watch_checker::Checker::initial();
         Self { class, inner }
     }
 
     /// The revision that another watch can resume from; `None` during initial events.
-    #[must_use]
     pub fn seen_to(&self) -> Option<u64> {
         self.inner.seen_to()
     }
@@ -65,9 +62,6 @@ impl Checker {
     }
 
     /// Whether the watch has delivered every event up to a revision, up to which the ledger must know everything.
-    ///
-    /// # Errors
-    /// As for [`due`](Self::due).
     pub fn has_all_to(&self, revision: u64, ledger: &Ledger) -> Result<bool, Violation> {
         let selected = &ledger.class(self.class)?.events;
         self.inner.has_all_to(revision, selected).map_err(lagging)

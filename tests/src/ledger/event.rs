@@ -39,7 +39,6 @@ pub struct Selection {
 
 impl Selection {
     /// Whether an object of `namespace` with this content is selected.
-    #[must_use]
     pub fn has(&self, namespace: u32, object: u32, version: Version) -> bool {
         self.namespace.is_none_or(|it| it == namespace)
             && self.object.is_none_or(|it| it == object)

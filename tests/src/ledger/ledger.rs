@@ -48,7 +48,6 @@ pub struct Ledger {
 
 impl Ledger {
     /// A ledger of objects that do not exist at revision `from`.
-    #[must_use]
     pub fn new(objects: u32, namespaces: u32, selections: &[Selection], from: u64) -> Self {
         let mut by_namespace: HashMap<_, Vec<_>> = HashMap::new();
         for (index, selection) in selections.iter().enumerate() {
@@ -83,19 +82,16 @@ impl Ledger {
     }
 
     /// The revision up to which everything has been observed.
-    #[must_use]
     pub fn known_to(&self) -> u64 {
         self.known_to
     }
 
     /// The highest revision of a response: later writes have higher ones.
-    #[must_use]
     pub fn acknowledged_to(&self) -> u64 {
         self.acknowledged_to
     }
 
     /// The number of writes that were acknowledged but not observed, or the reverse.
-    #[must_use]
     pub fn unsettled(&self) -> usize {
         let removals: usize = self.removals.values().map(VecDeque::len).sum();
         self.acknowledged.len() + self.early.len() + removals + self.early_removals.len()

@@ -35,7 +35,6 @@ pub struct Place {
 
 impl Place {
     /// The name of a namespace.
-    #[must_use]
     pub fn namespace(&self, number: u32) -> String {
         format!("{}{number}", self.prefix)
     }
@@ -50,7 +49,6 @@ impl Place {
     }
 
     /// The call that creates an object; `sent` is the time of the write.
-    #[must_use]
     pub fn create(&self, object: u32, version: Version, sent: u128) -> Call {
         let name = name(object);
         let missing = self.object_bytes.saturating_sub(BARE_BYTES);
@@ -84,8 +82,6 @@ impl Place {
         Call::post(self.collection(object), request.to_string().into())
     }
 
-    /// The call that changes an object.
-    #[must_use]
     pub fn change(&self, object: u32, version: Version, sent: u128) -> Call {
         let change = json!({ "metadata": {
             "labels": { GROUP: group(version.group) },
@@ -95,7 +91,6 @@ impl Place {
     }
 
     /// The same, if the last write of the object has the revision `base`; fills the object up with so many bytes.
-    #[must_use]
     pub fn change_at(&self, object: u32, version: Version, sent: u128, base: u64, bytes: usize) -> Call {
         let change = json!({ "metadata": {
             "resourceVersion": base.to_string(),
@@ -110,7 +105,6 @@ impl Place {
     }
 
     /// The call that deletes an object whose last write has the revision `base`.
-    #[must_use]
     pub fn remove_at(&self, object: u32, base: u64) -> Call {
         let options = json!({ "preconditions": { "resourceVersion": base.to_string() } });
         Call {
@@ -120,20 +114,16 @@ impl Place {
         }
     }
 
-    /// The call that reads an object.
-    #[must_use]
     pub fn read(&self, object: u32) -> Call {
         Call::get(self.item(object))
     }
 
     /// The call that deletes an object.
-    #[must_use]
     pub fn remove(&self, object: u32) -> Call {
         Call::delete(self.item(object))
     }
 
     /// The path of a list or watch of a selection, with a query that can be extended.
-    #[must_use]
     pub fn path(&self, selection: Selection) -> String {
         let scope = selection.namespace.map_or_else(String::new, |number| {
             format!("/namespaces/{}", self.namespace(number))

@@ -46,13 +46,11 @@ impl Histogram {
     }
 
     /// The number of counted durations.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.total
     }
 
     /// The duration that `per_thousand` of 1000 do not exceed; zero without counts.
-    #[must_use]
     pub fn quantile(&self, per_thousand: u64) -> Duration {
         let rank = self.total.saturating_mul(per_thousand).div_ceil(1000).max(1);
         let mut seen = 0;
@@ -65,8 +63,6 @@ impl Histogram {
         self.largest
     }
 
-    /// The median.
-    #[must_use]
     pub fn median(&self) -> Duration {
         self.quantile(500)
     }

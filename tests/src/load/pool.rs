@@ -23,19 +23,15 @@ const FRAME_BYTES: u32 = 256 << 10;
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The method.
     pub method: Method,
     /// Path and query.
     pub path: String,
     /// The media type of the body, if there is one.
     pub content_type: Option<&'static str>,
-    /// The body.
     pub body: Bytes,
 }
 
 impl Call {
-    /// GET.
-    #[must_use]
     pub fn get(path: impl Into<String>) -> Self {
         Self {
             method: Method::GET,
@@ -46,7 +42,6 @@ impl Call {
     }
 
     /// POST of JSON.
-    #[must_use]
     pub fn post(path: impl Into<String>, body: Bytes) -> Self {
         Self {
             method: Method::POST,
@@ -57,7 +52,6 @@ impl Call {
     }
 
     /// PATCH with a JSON merge patch.
-    #[must_use]
     pub fn merge_patch(path: impl Into<String>, body: Bytes) -> Self {
         Self {
             method: Method::PATCH,
@@ -68,7 +62,6 @@ impl Call {
     }
 
     /// PATCH with a server-side apply of JSON, which is YAML too.
-    #[must_use]
     pub fn apply(path: impl Into<String>, body: Bytes) -> Self {
         Self {
             content_type: Some("application/apply-patch+yaml"),
@@ -76,8 +69,6 @@ impl Call {
         }
     }
 
-    /// DELETE.
-    #[must_use]
     pub fn delete(path: impl Into<String>) -> Self {
         Self {
             method: Method::DELETE,
@@ -91,7 +82,6 @@ impl Call {
 /// A response, read to its end.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// The status.
     pub status: StatusCode,
     /// The size of the body in bytes.
     pub size: usize,
@@ -135,9 +125,6 @@ impl Pool {
 
     /// Opens connections with this flow-control window per stream: with a small one, a server soon waits for a slow
     /// reader.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open).
     pub async fn open_with_window(client: &RawClient, connections: usize, window: u32) -> Result<Self> {
         ensure!(client.protocol() == Protocol::Http2, "load is sent over HTTP/2");
         let base: Arc<str> = format!("https://{}", client.address()).into();
@@ -174,7 +161,6 @@ impl Pool {
     }
 
     /// Whether all connections are open. Servers close connections that are idle for minutes.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.senders.iter().all(|sender| !sender.inner.is_closed())
     }
@@ -215,9 +201,6 @@ impl Sender {
     }
 
     /// Sends a request and reads the whole response, of which the first `most` bytes are kept.
-    ///
-    /// # Errors
-    /// As for [`send`](Self::send).
     pub async fn send_keeping(&mut self, call: Call, most: usize) -> Result<Response> {
         let (head, mut body) = self.stream(call).await?.into_parts();
         let (mut size, mut start) = (0, BytesMut::new());

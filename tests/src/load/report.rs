@@ -76,17 +76,13 @@ impl fmt::Display for Report {
 /// The goal of a row.
 #[derive(Clone, Copy, Debug)]
 pub enum Goal {
-    /// At least.
     AtLeast(f64, Unit),
-    /// At most.
     AtMost(f64, Unit),
     /// No goal.
     None(Unit),
 }
 
 impl Goal {
-    /// The unit.
-    #[must_use]
     pub fn unit(self) -> Unit {
         match self {
             Self::AtLeast(_, unit) | Self::AtMost(_, unit) | Self::None(unit) => unit,
@@ -132,7 +128,6 @@ pub enum Unit {
 
 impl Unit {
     /// A number with its unit.
-    #[must_use]
     pub fn show(self, number: f64) -> String {
         match self {
             Self::Ratio => format!("{number:.2}"),
@@ -150,7 +145,6 @@ impl Unit {
 }
 
 /// A duration with its unit.
-#[must_use]
 pub fn show(duration: Duration) -> String {
     Unit::Seconds.show(duration.as_secs_f64())
 }

@@ -40,7 +40,6 @@ pub struct Measured {
 
 impl Measured {
     /// Successful requests per second.
-    #[must_use]
     #[expect(
         clippy::cast_precision_loss,
         reason = "counts of a benchmark fit a float exactly"

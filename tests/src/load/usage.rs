@@ -31,7 +31,6 @@ impl Usage {
     }
 
     /// The CPU time since an earlier measurement.
-    #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         self.cpu.saturating_sub(earlier.cpu)
     }

@@ -59,7 +59,6 @@ pub struct Summary {
 
 impl Summary {
     /// Whether no rule was broken.
-    #[must_use]
     pub fn passed(&self) -> bool {
         self.fault_count == 0
     }
@@ -81,9 +80,6 @@ impl fmt::Display for Summary {
 }
 
 /// Starts a server with an empty store and no limit on its objects.
-///
-/// # Errors
-/// As for [`Standalone::start`].
 pub async fn server(settings: &Settings) -> Result<Standalone> {
     let window = format!("{}s", settings.window.as_secs());
     let checks = format!("{}s", settings.reports_every.as_secs());

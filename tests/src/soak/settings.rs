@@ -8,9 +8,7 @@ use crate::checked_load::Profile;
 use crate::environment::number;
 use crate::ledger::wire::Place;
 
-/// Objects of a namespace.
 const NAMESPACE_OBJECTS: u32 = 150;
-/// Objects of a group.
 const GROUP_OBJECTS: u32 = 1500;
 
 /// As many writers as the benchmarks have clients.
@@ -21,7 +19,6 @@ const LANES: u32 = 64;
 pub struct Settings {
     /// The duration of the load, after all objects were created.
     pub time: Duration,
-    /// Objects.
     pub objects: u32,
     /// The size of an object as it is sent.
     pub object_bytes: usize,
@@ -90,13 +87,11 @@ impl Settings {
     }
 
     /// The number of namespaces, each with the same number of objects.
-    #[must_use]
     pub fn namespaces(&self) -> u32 {
         (self.objects / NAMESPACE_OBJECTS).clamp(2, 10_000)
     }
 
     /// The number of groups, between which objects move.
-    #[must_use]
     pub fn groups(&self) -> u16 {
         u16::try_from(self.objects / GROUP_OBJECTS)
             .unwrap_or(u16::MAX)

@@ -12,7 +12,6 @@ fn at<'a>(object: &'a Value, pointer: &str) -> &'a Value {
     object.pointer(pointer).expect(pointer)
 }
 
-/// The documents of a manifest.
 fn documents(manifest: &str) -> Vec<Value> {
     let text = fs::read_to_string(root().join(manifest)).expect(manifest);
     text.split("\n---\n")

@@ -43,7 +43,6 @@ pub(crate) fn number(found: &Value) -> u64 {
     number
 }
 
-/// The effect of an event.
 pub(crate) fn effect(event: &Event) -> Effect {
     let new = event.new.as_ref().map(|entry| number(&entry.value));
     (event.key.name().to_owned(), new)

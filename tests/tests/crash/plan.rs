@@ -56,7 +56,6 @@ impl Injection {
     }
 }
 
-/// The plan of a child.
 #[derive(Debug, Clone)]
 pub(crate) struct ChildPlan {
     pub(crate) folder: PathBuf,

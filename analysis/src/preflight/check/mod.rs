@@ -78,7 +78,6 @@ fn rules_with_drydock(facts: &ClusterFacts, scenario: &UpgradeScenario) -> Drain
 }
 
 /// Predicts an upgrade of [`ClusterFacts::nodes`]. [`ClusterFacts::spec`] has the options of Drydock's drains.
-#[must_use]
 pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp) -> UpgradePrediction {
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);

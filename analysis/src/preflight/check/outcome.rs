@@ -48,7 +48,6 @@ pub enum UpgradeOutcome {
 
 impl UpgradeOutcome {
     /// Whether the workload goes down, or may.
-    #[must_use]
     pub const fn is_outage(self) -> bool {
         matches!(self, Self::Down | Self::MayGoDown)
     }

@@ -113,7 +113,6 @@ impl Serialize for EffectMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkloadPrediction {
-    /// Its namespace.
     pub namespace: String,
     /// Its name as kubectl writes it, such as `deployment/web`, or `pod/NAME` for a pod without a controller.
     pub name: String,
@@ -153,7 +152,6 @@ pub struct Proposal {
 
 /// For each outcome of a [`WorkloadPrediction`], the worst outage, or `Unharmed`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "named after the outcomes")]
 pub struct Outages {
     pub kubectl_drain: UpgradeOutcome,
     pub drydock: UpgradeOutcome,
@@ -181,7 +179,6 @@ impl WorkloadPrediction {
     }
 
     /// Whether the workload has this outcome. It can have two: one about blocking, and one about going down.
-    #[must_use]
     pub fn has(&self, with: DrainerKind, outcome: UpgradeOutcome) -> bool {
         match with {
             DrainerKind::KubectlDrain => [self.kubectl_drain, self.outages.kubectl_drain],
@@ -218,7 +215,6 @@ pub struct UpgradePrediction {
 
 impl UpgradePrediction {
     /// Whether this value of `--ignore` accepts any finding. A value that accepts none is mistyped, or no longer needed.
-    #[must_use]
     pub fn uses_ignore(&self, ignore: &Ignore) -> bool {
         self.workloads.iter().any(|workload| {
             let mut accepted = workload.findings.iter().filter(|effect| effect.is_accepted);

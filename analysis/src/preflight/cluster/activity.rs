@@ -24,7 +24,6 @@ pub enum InterceptorActivity {
 const SILENT_AFTER_SECONDS: i64 = 120;
 
 /// What the requests of the cluster say about an interceptor.
-#[must_use]
 pub fn interceptor_activity(name: &str, requests: &[EvictionRequest], now: Timestamp) -> InterceptorActivity {
     if !is_application_interceptor(name) || hook_name(name).is_some() {
         return InterceptorActivity::BuiltIn;

@@ -259,7 +259,6 @@ impl<'a> QuotaAdmission<'a> {
 }
 
 /// The name of a quota that allows no further pod like this one.
-#[must_use]
 pub fn full_quota<'q>(quotas: &'q [ResourceQuota], pod: &Pod) -> Option<&'q str> {
     let needed = QuotaUsage::of(pod);
     let full = quotas.iter().find(|quota| {

@@ -32,7 +32,6 @@ pub struct InterceptorIndex<'a> {
 
 impl<'a> InterceptorIndex<'a> {
     /// Indexes the facts.
-    #[must_use]
     pub fn new(facts: &'a ClusterFacts) -> Self {
         let rules = Rules::new(&facts.rules);
         let rule_selectors = rules
@@ -65,7 +64,6 @@ impl<'a> InterceptorIndex<'a> {
     }
 
     /// The interceptors that the pod's EvictionRequest is predicted to have.
-    #[must_use]
     pub fn of(&self, found: &ParsedPod) -> DeclaredInterceptors {
         let (facts, pod) = (self.facts, &found.pod);
         let is_paced = facts.workloads.of(pod).is_some_and(|workload| {

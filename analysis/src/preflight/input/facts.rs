@@ -154,7 +154,6 @@ impl ClusterFacts {
     }
 
     /// A label of a namespace. The label `kubernetes.io/metadata.name` is known even if namespaces cannot be read.
-    #[must_use]
     pub fn namespace_label<'a>(&'a self, namespace: &'a str, key: &str) -> Option<&'a str> {
         if key == "kubernetes.io/metadata.name" {
             return Some(namespace);
@@ -171,7 +170,6 @@ impl ClusterFacts {
 
     /// Whether a custom resource directly owns one of the pods to drain. Its operator may have a webhook that decides about the
     /// pod's eviction.
-    #[must_use]
     pub fn has_custom_resource_pods(&self) -> bool {
         self.pods
             .iter()

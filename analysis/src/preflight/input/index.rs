@@ -82,7 +82,6 @@ impl<'a> SelectorIndex<'a> {
     pub(crate) const ANY_NAMESPACE: &'static str = "*";
 
     /// Builds the index from the namespace and the selector of each object. An object without a selector selects no pod.
-    #[must_use]
     pub fn of_selectors(objects: impl IntoIterator<Item = (&'a str, Option<&'a LabelSelector>)>) -> Self {
         let all = objects.into_iter();
         let all = all.map(|(namespace, selector)| (namespace, selector.map_or_default(demands)));
@@ -90,7 +89,6 @@ impl<'a> SelectorIndex<'a> {
     }
 
     /// The index of these PDBs.
-    #[must_use]
     pub fn of_budgets(budgets: &'a [PodDisruptionBudget]) -> Self {
         let selector = |one: &'a PodDisruptionBudget| one.spec.as_ref()?.selector.as_ref();
         Self::of_selectors(
@@ -132,13 +130,11 @@ impl<'a> SelectorIndex<'a> {
     }
 
     /// The positions of the objects that may select the pod, in ascending order.
-    #[must_use]
     pub fn candidates(&self, pod: &ObjectMeta) -> Vec<usize> {
         self.candidates_in(namespace(pod), pod.labels.as_ref())
     }
 
     /// Like [`Self::candidates`], for a pod with this namespace and these labels.
-    #[must_use]
     pub fn candidates_in(&self, namespace: &str, labels: Option<&Labels>) -> Vec<usize> {
         let namespaces = [namespace, Self::ANY_NAMESPACE].map(|name| self.0.get(name));
         let mut positions = Vec::new();

@@ -87,7 +87,6 @@ impl ParsedPod {
     }
 
     /// The whole pod, as input for CEL expressions. Each call parses the JSON again.
-    #[must_use]
     pub fn object(&self) -> Value {
         // Not `serde_json::from_str`, which gives one key of a map a meaning of its own.
         codec::json::decode(self.json.as_bytes()).map_or(Value::Null, |decoded| decoded.value)

@@ -25,7 +25,6 @@ use crate::trim;
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodSummary {
-    /// Its name.
     pub name: Box<str>,
     /// The name of its node; empty before the pod is scheduled.
     pub node: Box<str>,
@@ -53,14 +52,10 @@ pub struct PodSummary {
 }
 
 impl PodSummary {
-    /// Its namespace.
-    #[must_use]
     pub fn namespace(&self) -> &str {
         self.metadata.namespace.as_deref().unwrap_or_default()
     }
 
-    /// Its labels.
-    #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         self.metadata.labels.as_ref().unwrap_or(&NO_LABELS)
     }
@@ -102,14 +97,12 @@ pub struct PackedPod {
 
 impl PackedPod {
     /// Parses the stored JSON.
-    #[must_use]
     pub fn unpack(&self) -> ParsedPod {
         // Parsing does not fail, because the same text was parsed before it was packed.
         ParsedPod::parse_trimmed(self.json.text(), self.has_newer_fields).unwrap_or_default()
     }
 
     /// The JSON of [`ParsedPod::object`], still packed.
-    #[must_use]
     pub fn json(&self) -> PackedText {
         self.json.clone()
     }

@@ -19,7 +19,6 @@ use crate::preflight::input::scope::{SchedulingOrder, SimulatedDrain};
 ///
 /// A PDB does not count if Drydock would start the pod's replacement first (a surge), and the PDB would then allow the eviction.
 /// DaemonSet pods, static pods and pods that are not running are ignored.
-#[must_use]
 pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
     let (cluster, rules) = (IndexedCluster::new(facts, now), DrainRules::of(&facts.spec));
     let would_surge = |pod: &&PackedPod| {

@@ -81,7 +81,6 @@ pub(crate) enum WorkOutcome {
     Awaited,
 }
 
-/// A pod that is evicted.
 pub(crate) struct EvictedPod<'a> {
     pub(crate) found: &'a ParsedPod,
     pub(crate) profile: PodProfile<'a>,

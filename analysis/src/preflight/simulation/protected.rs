@@ -16,7 +16,6 @@ use crate::preflight::input::facts::ClusterFacts;
 pub struct ProtectedPod {
     /// The options that protect it.
     pub protections: Vec<Protection>,
-    /// Its node.
     pub node: String,
     /// Whether a `wait` hook applies to it.
     pub has_wait_hook: bool,
@@ -33,7 +32,6 @@ pub struct ProtectedPod {
 }
 
 /// The pods that block the drain.
-#[must_use]
 pub fn protected_pods(facts: &ClusterFacts) -> Vec<ProtectedPod> {
     let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
     let (mut protected, interceptors) = (Vec::new(), InterceptorIndex::new(facts));

@@ -22,7 +22,6 @@ pub struct PolicyConditions {
 
 impl PolicyConditions {
     /// `context` supplies the authorizer that answers `authorizer` checks in the conditions.
-    #[must_use]
     pub const fn new(context: Arc<PolicyContext>) -> Self {
         Self { context }
     }

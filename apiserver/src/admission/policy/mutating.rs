@@ -37,7 +37,6 @@ pub struct MutatingPolicies(BoundPolicies<MutatingPrograms>);
 
 impl MutatingPolicies {
     /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
-    #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
             (POLICIES, definition::parse_mutating as fn(&_) -> _),

@@ -38,7 +38,6 @@ pub struct ValidatingPolicies(BoundPolicies<ValidatingPrograms>);
 
 impl ValidatingPolicies {
     /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
-    #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
             (POLICIES, definition::parse_validating as fn(&_) -> _),

@@ -126,9 +126,6 @@ struct User {
 
 impl WebhookCredentials {
     /// Reads a kubeconfig and the files that it names, resolving relative paths against the kubeconfig's directory.
-    ///
-    /// # Errors
-    /// [`KubeconfigProblem`].
     pub fn read(path: &Path) -> Result<Self, KubeconfigProblem> {
         let text = drydock_connect::file::read_text(path).map_err(|source| KubeconfigProblem::Read {
             path: path.to_owned(),

@@ -33,7 +33,6 @@ pub enum ReviewVersion {
 
 impl ReviewVersion {
     /// The first of a webhook's `admissionReviewVersions` that this server supports.
-    #[must_use]
     pub fn first_known(listed: &[String]) -> Option<Self> {
         listed.iter().find_map(|version| match version.as_str() {
             "v1" => Some(Self::V1),
@@ -263,9 +262,6 @@ fn media_type(headers: &HeaderMap) -> &str {
 }
 
 /// Decodes and validates a webhook's HTTP response.
-///
-/// # Errors
-/// [`WebhookResponseError`].
 pub fn read(
     code: StatusCode,
     headers: &HeaderMap,
@@ -430,7 +426,6 @@ fn decode(body: &[u8]) -> Result<ReviewResponseWire, String> {
 }
 
 /// The error that the client gets when the webhook named `webhook` denies its request. `status` is from the webhook's response.
-#[must_use]
 pub fn denial(webhook: &str, status: Option<StatusWire>) -> ApiError {
     let status = status.unwrap_or_default();
     let denied_by = format!("admission webhook {webhook:?} denied the request");

@@ -17,7 +17,6 @@ impl Labels {
     /// Parses the JSON of `metadata.labels`. The result is empty if the JSON is not a map of strings.
     ///
     /// Does not copy `json` if it has no whitespace and its keys are sorted. This server stores objects in that form.
-    #[must_use]
     pub fn from_json(json: &Bytes) -> Self {
         Self::from_canonical_json(json).unwrap_or_else(|| {
             let labels: BTreeMap<String, String> = serde_json::from_slice(json).unwrap_or_default();

@@ -59,7 +59,6 @@ pub struct CachedObject {
 
 impl CachedObject {
     /// Wraps an entry from the store, and reads its labels and selectable fields with `extract`.
-    #[must_use]
     pub fn new(key: Key, entry: Entry, extract: &Extract) -> Self {
         let SelectableAttributes { labels, fields } = extract(&key, &entry.value);
         Self {
@@ -73,25 +72,21 @@ impl CachedObject {
     }
 
     /// The key under which it is stored.
-    #[must_use]
     pub fn key(&self) -> &Key {
         &self.key
     }
 
     /// The stored payload, which has no resourceVersion, and the offset at which a response inserts the resourceVersion.
-    #[must_use]
     pub fn value(&self) -> &Value {
         &self.value
     }
 
     /// The revision of its last write: its resourceVersion.
-    #[must_use]
     pub fn modified(&self) -> Revision {
         self.modified
     }
 
     /// The entry as the store returns it.
-    #[must_use]
     pub fn entry(&self) -> Entry {
         Entry {
             value: self.value.clone(),
@@ -101,13 +96,11 @@ impl CachedObject {
     }
 
     /// The value of a label.
-    #[must_use]
     pub fn label(&self, name: &str) -> Option<&str> {
         self.labels.get(name)
     }
 
     /// The value of a field that selectors may name. Every object has `metadata.name` and `metadata.namespace`.
-    #[must_use]
     pub fn field(&self, name: &str) -> Option<&str> {
         match name {
             "metadata.name" => Some(self.key.name()),
@@ -136,7 +129,6 @@ impl CachedObject {
     }
 
     /// The size of the payload in bytes.
-    #[must_use]
     pub fn payload_bytes(&self) -> u64 {
         u64::try_from(self.value.bytes.len()).unwrap_or(u64::MAX)
     }

@@ -18,7 +18,6 @@ pub enum Scope {
     Name {
         /// Its namespace, or empty.
         namespace: String,
-        /// Its name.
         name: String,
     },
 }
@@ -55,7 +54,6 @@ struct Inner {
 
 impl Selection {
     /// The objects of `group` and `resource` within `scope` that both selectors match.
-    #[must_use]
     pub fn new(
         group: &str,
         resource: &str,
@@ -98,7 +96,6 @@ impl Selection {
     }
 
     /// Whether the object is within the scope and matched by both selectors.
-    #[must_use]
     pub fn matches(&self, object: &CachedObject) -> bool {
         self.inner.range.contains(object.key().as_str()) && self.selects(object)
     }
@@ -117,19 +114,16 @@ impl Selection {
     }
 
     /// Whether there is a label or field selector.
-    #[must_use]
     pub fn has_selectors(&self) -> bool {
         self.inner.labels.is_some() || self.inner.fields.is_some()
     }
 
     /// A prefix that all keys of the request's scope share. The keys in continue tokens omit it.
-    #[must_use]
     pub fn prefix(&self) -> &str {
         &self.inner.prefix
     }
 
     /// The keys that may match.
-    #[must_use]
     pub fn range(&self) -> &KeyRange {
         &self.inner.range
     }

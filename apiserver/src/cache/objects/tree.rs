@@ -103,19 +103,16 @@ impl<T: Item> fmt::Debug for Tree<T> {
 
 impl<T: Item> Tree<T> {
     /// The number of items.
-    #[must_use]
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// The size of all items together.
-    #[must_use]
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The item at `probe`.
-    #[must_use]
     pub(crate) fn get(&self, probe: T::Probe<'_>) -> Option<&T> {
         let mut node = self.root.as_deref()?;
         loop {
@@ -178,13 +175,11 @@ impl<T: Item> Tree<T> {
     }
 
     /// The number of items before `probe`.
-    #[must_use]
     pub(crate) fn rank(&self, probe: T::Probe<'_>) -> u64 {
         self.usage_before(probe).objects
     }
 
     /// The number and size of the items before `probe`.
-    #[must_use]
     pub(crate) fn usage_before(&self, probe: T::Probe<'_>) -> Usage {
         let mut before = Usage::default();
         let mut node = self.root.as_deref();
@@ -210,7 +205,6 @@ impl<T: Item> Tree<T> {
     }
 
     /// All items in order. The cursor owns what it walks, so the tree may change or be dropped meanwhile.
-    #[must_use]
     pub(crate) fn cursor(&self) -> Cursor<T> {
         Cursor {
             stack: self.root.iter().map(|root| (Arc::clone(root), 0)).collect(),
@@ -218,7 +212,6 @@ impl<T: Item> Tree<T> {
     }
 
     /// The items at and after `probe`, in order.
-    #[must_use]
     pub(crate) fn cursor_from(&self, probe: T::Probe<'_>) -> Cursor<T> {
         let mut stack = Vec::new();
         let mut node = self.root.as_ref();
@@ -240,7 +233,6 @@ impl<T: Item> Tree<T> {
     }
 
     /// The items in order, skipping the first `rank` items.
-    #[must_use]
     pub(crate) fn cursor_at(&self, rank: u64) -> Cursor<T> {
         let mut stack = Vec::new();
         let mut left = rank;
@@ -310,7 +302,6 @@ impl<T: Item> Builder<T> {
     }
 
     /// The tree of all items pushed.
-    #[must_use]
     pub(crate) fn finish(mut self) -> Tree<T> {
         let mut top = Child::new(Node::Leaf(std::mem::take(&mut self.leaf)));
         let highest = self.levels.len().saturating_sub(1);

@@ -47,9 +47,6 @@ pub struct ClientCertificate {
 
 impl ClientCertificate {
     /// Parses a certificate chain and its private key, both in PEM.
-    ///
-    /// # Errors
-    /// [`CredentialProblem::Certificate`], [`CredentialProblem::Rejected`].
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, CredentialProblem> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let identity = drydock_connect::tls::identity(chain, key).map_err(|error| match error {
@@ -63,7 +60,6 @@ impl ClientCertificate {
     }
 
     /// An ID that is unique to this instance within the process.
-    #[must_use]
     pub const fn id(&self) -> u64 {
         self.id
     }
@@ -89,10 +85,6 @@ pub enum Authorization {
 }
 
 impl Authorization {
-    /// A bearer token.
-    ///
-    /// # Errors
-    /// [`CredentialProblem::Text`].
     pub fn bearer(token: &str) -> Result<Self, CredentialProblem> {
         Ok(Self::Fixed(secret(&format!("{BEARER}{}", token.trim()))?))
     }
@@ -116,7 +108,6 @@ impl Authorization {
     }
 
     /// The current header value. While the token file is empty or cannot be read, the last token that was read is used.
-    #[must_use]
     pub fn value(&self) -> HeaderValue {
         match self {
             Self::Fixed(value) => value.clone(),

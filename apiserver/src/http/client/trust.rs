@@ -29,9 +29,6 @@ pub struct ClientTlsConfig {
 
 impl ClientTlsConfig {
     /// Trusts the CAs in `pem`, or the system's CAs if `pem` is empty. `certificate` is presented to servers that ask for one.
-    ///
-    /// # Errors
-    /// [`TrustProblem`].
     pub fn new(pem: &[u8], certificate: Option<&ClientCertificate>) -> Result<Self, TrustProblem> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let config = ServerVerifier::new((!pem.is_empty()).then_some(pem))

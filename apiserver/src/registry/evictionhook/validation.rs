@@ -240,7 +240,6 @@ fn group_errors(group: &Group, old: Option<&Group>, path: &FieldPath) -> ErrorLi
     errors
 }
 
-/// Validates the status of an EvictionHook.
 pub(super) fn validate_status(status: &EvictionHookStatus) -> ErrorList {
     let path = FieldPath::new("status");
     let mut errors = validate_conditions(&status.conditions, &path.child("conditions"));

@@ -21,7 +21,6 @@ pub struct EvictionInterceptorStrategy {
 
 impl EvictionInterceptorStrategy {
     /// Creates the strategy. `names` lists the interceptor names that are allowed under `k8s.io` and `kubernetes.io`.
-    #[must_use]
     pub const fn new(names: Arc<AllowedNames>) -> Self {
         Self { names }
     }

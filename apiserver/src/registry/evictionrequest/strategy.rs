@@ -39,7 +39,6 @@ pub struct EvictionRequestStrategy {
 impl EvictionRequestStrategy {
     /// Creates the strategy. `names` lists the requester and interceptor names that are allowed under `k8s.io` and
     /// `kubernetes.io`.
-    #[must_use]
     pub const fn new(names: Arc<AllowedNames>) -> Self {
         Self { names }
     }

@@ -61,7 +61,6 @@ pub struct DeleteRequest<'a> {
 enum DeleteStep {
     /// There is nothing to commit, because the delete is a dry run or leaves a terminating object unchanged.
     Done(Deleted),
-    /// The transaction to commit.
     Commit(Transaction),
 }
 

@@ -131,7 +131,6 @@ impl WrittenObject {
 
 /// The objects of one resource: reads from the cache, writes to the store.
 pub struct ResourceStore<S: Store> {
-    /// The resource.
     pub resource: Arc<Resource>,
     /// The watch cache, with the current objects and their recent history.
     pub cache: WatchCache<S>,
@@ -145,7 +144,6 @@ pub struct ResourceStore<S: Store> {
 
 impl<S: Store> ResourceStore<S> {
     /// Creates the registry of one resource, which reads from `cache` and writes to `store`.
-    #[must_use]
     pub fn new(
         resource: Arc<Resource>,
         store: S,
@@ -180,13 +178,11 @@ impl<S: Store> ResourceStore<S> {
     }
 
     /// The server's clock.
-    #[must_use]
     pub fn clock(&self) -> &dyn Clock {
         &*self.clock
     }
 
     /// The server's clock, for streams that outlive a request.
-    #[must_use]
     pub fn shared_clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.clock)
     }

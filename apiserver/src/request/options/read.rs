@@ -160,7 +160,6 @@ pub fn parse_revision(text: &str) -> Result<Option<u64>, String> {
     })
 }
 
-/// The options of watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchOptions {
     /// Where the watch begins.

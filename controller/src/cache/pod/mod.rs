@@ -54,9 +54,7 @@ const MAX_MESSAGE_BYTES: usize = 4096;
 pub struct Pod {
     /// The object metadata, reduced to what controllers read.
     pub metadata: ObjectMeta,
-    /// The spec.
     pub spec: PodSpec,
-    /// The status.
     pub status: PodStatus,
     /// Whether the pod's creator set `spec.nodeName`, bypassing the scheduler.
     pub is_placed_by_creator: bool,
@@ -260,7 +258,6 @@ pub struct PodSpec {
     containers: Containers,
     #[serde(default)]
     init_containers: Containers,
-    /// The termination grace period.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
     /// `spec.evictionInterceptors`: the pod's interceptors in order, in the field that the second revision of KEP-4563 defines.
@@ -294,7 +291,6 @@ pub struct PodSpec {
 
 impl PodSpec {
     /// Its node selector and required affinity, if it has any. They are not kept for the pod of a DaemonSet.
-    #[must_use]
     pub fn placement(&self) -> Option<v1::PodSpec> {
         let (node_selector, affinity) = (self.node_selector.unpack(), self.affinity.required.unpack());
         (node_selector.is_some() || affinity.is_some()).then(|| v1::PodSpec {
@@ -353,7 +349,6 @@ pub struct InterceptorReference {
     /// Its priority, for an entry of `spec.evictionResponders`.
     #[serde(default)]
     pub priority: Option<i32>,
-    /// The name.
     #[serde(default)]
     pub name: String,
 }
@@ -485,57 +480,44 @@ pub(crate) fn complete_pods(host: &Client, namespace: Option<&str>) -> Api<Dynam
 static NO_MAP: BTreeMap<String, String> = BTreeMap::new();
 
 impl Pod {
-    /// The name.
-    #[must_use]
     pub fn name(&self) -> &str {
         self.metadata.name.as_deref().unwrap_or_default()
     }
 
-    /// The namespace.
-    #[must_use]
     pub fn namespace(&self) -> &str {
         self.metadata.namespace.as_deref().unwrap_or_default()
     }
 
-    /// The UID.
-    #[must_use]
     pub fn uid(&self) -> &str {
         self.metadata.uid.as_deref().unwrap_or_default()
     }
 
-    /// The labels.
-    #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         self.metadata.labels.as_ref().unwrap_or(&NO_MAP)
     }
 
     /// The annotations that controllers read. The cache drops the others.
-    #[must_use]
     pub fn annotations(&self) -> &BTreeMap<String, String> {
         self.metadata.annotations.as_ref().unwrap_or(&NO_MAP)
     }
 
     /// Whether the pod's phase is Succeeded or Failed.
-    #[must_use]
     pub fn is_terminal(&self) -> bool {
         pods::is_terminal(self.status.phase.as_deref())
     }
 
     /// Whether its phase is Pending. PDBs do not protect such pods.
     /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>
-    #[must_use]
     pub fn is_pending(&self) -> bool {
         self.status.phase.as_deref() == Some("Pending")
     }
 
     /// Whether its condition Ready is True.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.status.conditions.iter().any(PodCondition::is_ready)
     }
 
     /// Whether Drydock has set the pod's condition `Ready` to False, to take it out of its Services just before evicting it.
-    #[must_use]
     pub fn has_left_services(&self) -> bool {
         self.status
             .conditions
@@ -544,7 +526,6 @@ impl Pod {
     }
 
     /// Since when it has been ready.
-    #[must_use]
     pub fn ready_since(&self) -> Option<jiff::Timestamp> {
         let ready = self
             .status
@@ -555,13 +536,11 @@ impl Pod {
     }
 
     /// As [`Self::ready_since`], but also `None` if that time is in the far future, where it says nothing about the order of events.
-    #[must_use]
     pub fn plausible_ready_since(&self, now: jiff::Timestamp) -> Option<jiff::Timestamp> {
         plausible(self.ready_since(), now)
     }
 
     /// Why the pod cannot be scheduled: the message of its condition `PodScheduled`, if that condition is False.
-    #[must_use]
     pub fn unschedulable(&self) -> Option<&str> {
         let mut conditions = self.status.conditions.iter();
         conditions
@@ -571,40 +550,34 @@ impl Pod {
     }
 
     /// Whether it is being deleted.
-    #[must_use]
     pub fn is_terminating(&self) -> bool {
         self.metadata.deletion_timestamp.is_some()
     }
 
     /// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.
-    #[must_use]
     pub fn is_mirror(&self) -> bool {
         pods::is_static(&self.metadata)
     }
 
     /// Whether a DaemonSet controls it.
-    #[must_use]
     pub fn is_daemon_set_pod(&self) -> bool {
         pods::is_daemon_set_pod(&self.metadata)
     }
 
     /// Whether it is a DaemonSet pod that tolerates Drydock's drain taint, so that the DaemonSet would recreate it on a drained
     /// node. NodeMaintenances evict such a pod only if Drydock's scheduling gate is enabled and the pod has opted in to the gate.
-    #[must_use]
     pub fn is_tolerant_daemon_set_pod(&self) -> bool {
         pods::is_tolerant_daemon_set_pod(&self.metadata, &self.spec.tolerations)
     }
 
     /// Why the pod's controller may recreate the pod on the same node despite a cordon. Always `None` for a DaemonSet pod, a
     /// static pod, or a pod without a controller.
-    #[must_use]
     pub fn comes_back(&self) -> Option<CordonBypass> {
         pods::cordon_bypass(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
     }
 
     /// As [`Self::do_not_evict`], but `None` unless the pod's `restartPolicy` lets it run to completion. A pod for which this
     /// returns `Some` is called *busy* until its protection expires. This function does not check the expiry.
-    #[must_use]
     pub fn busy(&self) -> Option<DoNotEvict> {
         if self.spec.can_finish {
             self.do_not_evict()
@@ -618,13 +591,11 @@ impl Pod {
     ///
     /// A pod has no protection if it is terminating or has ended, or if its containers cannot start. While its containers are
     /// starting, the protection lasts only until a timeout.
-    #[must_use]
     pub fn do_not_evict(&self) -> Option<DoNotEvict> {
         self.do_not_evict_by(DoNotEvict::of)
     }
 
     /// As [`Self::do_not_evict`], but only for the annotations that `read` recognizes.
-    #[must_use]
     pub fn do_not_evict_by(
         &self,
         read: fn(&ObjectMeta, Option<jiff::Timestamp>) -> Option<DoNotEvict>,
@@ -649,20 +620,17 @@ impl Pod {
     }
 
     /// Kind and name of the owner that controls it.
-    #[must_use]
     pub fn controller_owner(&self) -> Option<(&str, &str)> {
         self.controller_reference()
             .map(|owner| (owner.kind.as_str(), owner.name.as_str()))
     }
 
     /// The reference to the owner that controls it.
-    #[must_use]
     pub fn controller_reference(&self) -> Option<&OwnerReference> {
         pods::controller(&self.metadata)
     }
 
     /// The name of its `PodGroup`.
-    #[must_use]
     pub fn group_name(&self) -> Option<&str> {
         self.spec.scheduling_group.as_ref()?.get("podGroupName")?.as_str()
     }

@@ -9,7 +9,6 @@ pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
 /// The reason of `DisruptionTarget` on a victim of preemption.
 pub(crate) const PREEMPTION_REASON: &str = "PreemptionByScheduler";
 
-/// A condition of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct PodCondition {
     /// The type of the condition, such as `Ready`.
@@ -31,7 +30,6 @@ pub struct PodCondition {
 
 impl PodCondition {
     /// Whether the condition marks the pod as a victim of the scheduler's preemption.
-    #[must_use]
     pub fn is_preempted(&self) -> bool {
         self.is_disruption_by(Disruptor::Scheduler)
     }
@@ -42,13 +40,11 @@ impl PodCondition {
 
     /// Whether this is the condition `DisruptionTarget` with status True: the pod is about to be stopped, for example by its
     /// kubelet.
-    #[must_use]
     pub fn is_disruption(&self) -> bool {
         self.type_ == DISRUPTION_TARGET && self.status == "True"
     }
 
     /// Whether this is the condition `PodScheduled` with status False.
-    #[must_use]
     pub fn is_unscheduled(&self) -> bool {
         self.type_ == "PodScheduled" && self.status == "False"
     }

@@ -86,12 +86,7 @@ pub(crate) enum Step {
     /// this API, shows requesters as finalizers, so they would seem to block the deletion too.
     RemoveRequesters,
     /// Set the final condition.
-    Finish {
-        /// Its reason.
-        reason: FinishReason,
-        /// Its message.
-        message: String,
-    },
+    Finish { reason: FinishReason, message: String },
     /// Change labels and annotations of the request.
     CopyLabels {
         /// The label changes, by key. `None` removes a label.
@@ -123,7 +118,6 @@ pub(crate) enum Step {
     },
     /// Write that the eviction was refused.
     RecordRefusal {
-        /// The refusal.
         refusal: Refusal,
         /// The backoff before the next attempt.
         delay: Duration,

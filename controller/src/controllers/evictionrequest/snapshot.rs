@@ -142,7 +142,6 @@ pub(crate) enum Suspension {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredCondition {
     pub reason: String,
-    /// Its message.
     pub message: String,
     /// Since when it is True.
     pub since: Timestamp,
@@ -173,10 +172,7 @@ pub(crate) enum Target {
         name: String,
     },
     /// A pod of this name exists with another UID.
-    Replaced {
-        /// Its name.
-        name: String,
-    },
+    Replaced { name: String },
     /// The pod exists.
     Present(TargetPod),
 }

@@ -86,7 +86,6 @@ impl Eq for PodByUid {}
 pub(crate) struct NodeContents {
     /// The node's version in the indexes; zero if they have nothing for the node.
     pub version: u64,
-    /// Its pods.
     pub pods: Vec<Arc<Pod>>,
     /// The evictions of pods that may come back to the node.
     pub evictions: Vec<RecordedEviction>,

@@ -39,15 +39,12 @@ pub(crate) enum StaticPods {
     Required,
 }
 
-/// A maintenance.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Maintenance {
     pub name: String,
-    /// Its UID.
     pub uid: String,
     /// When it was created. The planner orders maintenances by age.
     pub created: Timestamp,
-    /// Its generation.
     pub generation: Option<i64>,
     /// `spec.stage`.
     pub stage: Stage,
@@ -200,11 +197,9 @@ pub(super) fn is_drained(status: &NodeMaintenanceStatus) -> bool {
     conditions.any(|one| one.type_ == DRAINED && one.status == "True")
 }
 
-/// A node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct NodeFacts {
     pub name: String,
-    /// Its UID.
     pub uid: String,
     /// `spec.unschedulable`.
     pub is_unschedulable: bool,
@@ -297,15 +292,11 @@ impl DerefMut for PodFacts {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct PodProperties {
     pub uid: String,
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// The position of its `PodType` in the order of a drain.
     pub pod_type: usize,
-    /// Its priority.
     pub priority: i32,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Whether its phase is Succeeded or Failed.
     pub is_terminal: bool,
@@ -350,9 +341,7 @@ pub(crate) struct PodProperties {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PodController {
     pub kind: String,
-    /// Its name.
     pub name: String,
-    /// Its UID.
     pub uid: String,
 }
 
@@ -574,7 +563,6 @@ pub(crate) enum MaintenanceAction {
     RemoveFinalizer,
     /// Delete the completed maintenance, because its `ttlSecondsAfterComplete` has passed.
     Delete,
-    /// Write this status.
     WriteStatus(Box<NodeMaintenanceStatus>),
 }
 

@@ -229,13 +229,10 @@ pub(crate) struct LiveReads {
 pub(crate) struct NodeDetails {
     /// The Node's resource version.
     pub version: Option<String>,
-    /// The boot ID of its kernel.
     pub kernel_boot_id: String,
     /// A boot ID that also changes with a soft reboot, if the node agent has seen that reboot.
     pub userspace_boot_id: String,
-    /// The version of its kubelet.
     pub kubelet_version: String,
-    /// The version of its kernel.
     pub kernel_version: String,
     /// When the kubelet last reported the condition Ready.
     pub heartbeat: Option<Timestamp>,
@@ -350,13 +347,10 @@ pub(crate) struct RolloutPlan<'a> {
 pub(crate) enum Write {
     /// Replaces the rollout's finalizers.
     Finalizers(Vec<String>),
-    /// Creates a maintenance.
     CreateMaintenance(Box<NodeMaintenance>),
     /// Deletes a maintenance. The nodemaintenance controller completes it before it is gone.
     DeleteMaintenance {
-        /// Its name.
         name: String,
-        /// Its UID.
         uid: String,
     },
     /// Patches a maintenance: completes it, copies changes of the template, or sets or removes the request for a reboot.
@@ -366,13 +360,10 @@ pub(crate) enum Write {
         /// The merge patch.
         patch: Value,
     },
-    /// Creates a Job.
     CreateJob(Box<Job>),
     /// Deletes a Job with its pods.
     DeleteJob {
-        /// Its namespace.
         namespace: String,
-        /// Its name.
         name: String,
     },
 }

@@ -123,10 +123,6 @@ struct WirePreconditions {
 }
 
 /// Reads a review.
-///
-/// # Errors
-///
-/// [`InvalidReview`].
 pub(super) fn decode(body: &[u8]) -> Result<EvictionReview, InvalidReview> {
     let request = admission::read::<WireEviction>(body, "CREATE", "eviction")?;
     let eviction = request.object.unwrap_or_default();

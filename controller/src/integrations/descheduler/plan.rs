@@ -30,7 +30,6 @@ pub(crate) struct NominationLimits {
 pub(crate) struct PodLocation {
     /// The node; empty for a pod that is on none.
     pub node: String,
-    /// The namespace.
     pub namespace: String,
 }
 

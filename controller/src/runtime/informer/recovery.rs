@@ -88,7 +88,6 @@ impl ServerRecovery {
 
     /// For how long the caches have been catching up with the server after a 410. `None` once no watch is listing or failing. A
     /// failing watch of an optional kind counts only until `READY_GRACE` has passed since the 410.
-    #[must_use]
     pub fn catching_up(&self) -> Option<Duration> {
         let mut state = lock(&self.state);
         let lasting = state.expired_at?.elapsed();
@@ -104,7 +103,6 @@ impl ServerRecovery {
 
     /// How long the most stalled of the running lists has made no progress; `None` if no watch is listing. A pause shorter than
     /// `READY_GRACE` counts as zero, unless the watch is also failing.
-    #[must_use]
     pub fn list_stall(&self) -> Option<Duration> {
         let state = lock(&self.state);
         let lists = state.watches.iter().filter(|(health, _)| health.is_listing());

@@ -61,7 +61,6 @@ pub(crate) fn insert<K: Resource>(objects: &mut Objects<K>, object: Arc<K>) -> O
 impl<K> Store<K> {
     /// The cached object of this name. The namespace of cluster-scoped objects is empty. While the watch is behind, as during a
     /// relist or an outage, the object may come from a direct read by [`Watch::fetch`].
-    #[must_use]
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         let fetched = || {
             self.fetched
@@ -76,7 +75,6 @@ impl<K> Store<K> {
     }
 
     /// The objects of a namespace, unordered.
-    #[must_use]
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         self.read(|objects| {
             objects
@@ -87,7 +85,6 @@ impl<K> Store<K> {
     }
 
     /// The namespaces that have objects, unordered.
-    #[must_use]
     pub fn namespaces(&self) -> Vec<String> {
         self.read(|objects| objects.keys().cloned().collect())
     }
@@ -111,38 +108,32 @@ impl<K> Store<K> {
     }
 
     /// How many objects a namespace has.
-    #[must_use]
     pub fn len_in(&self, namespace: &str) -> usize {
         self.read(|objects| objects.get(namespace).map_or(0, HashMap::len))
     }
 
     /// All objects, unordered.
-    #[must_use]
     pub fn all(&self) -> Vec<Arc<K>> {
         self.read(|objects| objects.values().flat_map(HashMap::values).cloned().collect())
     }
 
     /// Whether there is no object.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.read(|objects| objects.values().all(HashMap::is_empty))
     }
 
     /// Whether the initial list is complete.
-    #[must_use]
     pub fn is_synced(&self) -> bool {
         *self.synced.borrow()
     }
 
     /// The current failure of the watch that fills the store; `None` while the watch works.
-    #[must_use]
     pub fn failure(&self) -> Option<WatchFailure> {
         self.health.failure()
     }
 
     /// Why the store cannot be trusted, or `None` if it can. It cannot be trusted before the initial list is complete, or when
     /// the watch has been failing for so long that the objects may be stale.
-    #[must_use]
     pub fn unavailable(&self) -> Option<String> {
         let failure = self.failure();
         if !self.is_synced() {
@@ -154,7 +145,6 @@ impl<K> Store<K> {
     }
 
     /// Whether the watch is failing with 403.
-    #[must_use]
     pub fn is_forbidden(&self) -> bool {
         self.health.is_forbidden()
     }
@@ -167,13 +157,11 @@ impl<K> Store<K> {
 impl<K: Indexed> Store<K> {
     /// The objects of a namespace that have any of these index keys, unordered. Some keys, such as `Term::Node`, find objects of
     /// every namespace.
-    #[must_use]
     pub fn find(&self, namespace: &str, terms: &[Term<'_>]) -> Vec<Arc<K>> {
         self.search(|index| index.find(namespace, terms))
     }
 
     /// An upper bound on the number of objects that [`Self::find`] returns.
-    #[must_use]
     pub fn count(&self, namespace: &str, terms: &[Term<'_>]) -> usize {
         self.search(|index| index.count(namespace, terms))
     }
@@ -191,7 +179,6 @@ pub trait Watch: Debug + Send + Sync {
     fn resource(&self) -> Cow<'static, str>;
     /// Whether the initial list is complete.
     fn is_listed(&self) -> bool;
-    /// The health of the watch.
     fn state(&self) -> &WatchHealth;
     /// The name of the kind, such as `Pod`.
     fn kind(&self) -> Cow<'static, str>;

@@ -184,7 +184,6 @@ impl WatchHealth {
     }
 
     /// Whether a list is being received, or is about to begin.
-    #[must_use]
     pub fn is_listing(&self) -> bool {
         lock(&self.0)
             .list
@@ -193,13 +192,11 @@ impl WatchHealth {
     }
 
     /// Whether a list is being received or is about to begin, and no attempt at it has failed.
-    #[must_use]
     pub fn is_listing_without_error(&self) -> bool {
         lock(&self.0).list.as_ref().is_some_and(|list| !list.has_failed)
     }
 
     /// Whether the cache is up to date, apart from the usual lag of a watch. Also true before the informer has started.
-    #[must_use]
     pub fn is_current(&self) -> bool {
         let state = lock(&self.0);
         let has_resumed = state.open_since.map(|since| since.elapsed() >= RESUME_TIME);
@@ -208,7 +205,6 @@ impl WatchHealth {
 
     /// How long the server has been responding since its last outage, or `Duration::MAX` if it has had none. `None` if the last
     /// attempt found the server unavailable.
-    #[must_use]
     pub fn answered_for(&self) -> Option<Duration> {
         match lock(&self.0).server {
             ServerContact::AlwaysAvailable => Some(Duration::MAX),
@@ -228,7 +224,6 @@ impl WatchHealth {
 
     /// The time since `reviewed` was first called during the watch's current failure. During a list, whether or not the watch is
     /// failing, the first call after the list's last progress counts instead.
-    #[must_use]
     pub fn reviewed_for(&self) -> Option<Duration> {
         let state = lock(&self.0);
         let since = state.stalled_since(Instant::now())?;
@@ -237,7 +232,6 @@ impl WatchHealth {
 
     /// Whether the watch has been [stalled](Self::stall) for `bound`, and a further attempt has failed since then. An attempt
     /// that hangs counts as failed once `bound` plus `RETRY_WINDOW` has passed.
-    #[must_use]
     pub fn still_fails_after(&self, bound: Duration) -> bool {
         let Some(WatchFailure { lasting, .. }) = self.stall() else {
             return false;
@@ -247,7 +241,6 @@ impl WatchHealth {
     }
 
     /// Whether the watch has ever delivered a change or a complete list.
-    #[must_use]
     pub fn has_delivered(&self) -> bool {
         lock(&self.0).was_delivered
     }
@@ -291,14 +284,12 @@ impl WatchHealth {
     }
 
     /// Whether the first list has got a 403, and has not succeeded since.
-    #[must_use]
     pub fn is_first_list_forbidden(&self) -> bool {
         let state = lock(&self.0);
         state.was_forbidden && !state.was_delivered
     }
 
     /// When the first list was complete, if errors came before it.
-    #[must_use]
     pub fn listed_late_at(&self) -> Option<Instant> {
         lock(&self.0).listed_late_at
     }
@@ -308,14 +299,12 @@ impl WatchHealth {
     ///
     /// Only an error after `outage_end` can make the list overdue, since an outage of the server may have caused the earlier
     /// ones.
-    #[must_use]
     pub fn is_overdue(&self, outage_end: Option<Instant>) -> bool {
         lock(&self.0).overdue_at > outage_end
     }
 
     /// Like [`failure`](Self::failure), but during a list the time counts from the list's last progress. A list that has made no
     /// progress for `READY_GRACE` is reported even without an error.
-    #[must_use]
     pub fn stall(&self) -> Option<WatchFailure> {
         let (now, state) = (Instant::now(), lock(&self.0));
         let lasting = now.duration_since(state.stalled_since(now)?);
@@ -328,14 +317,12 @@ impl WatchHealth {
     }
 
     /// Whether the watch is failing, and its latest error is a 403.
-    #[must_use]
     pub fn is_forbidden(&self) -> bool {
         let state = lock(&self.0);
         state.failing(Instant::now()).is_some() && state.last_code == Some(403)
     }
 
     /// The current failure; `None` while the watch works.
-    #[must_use]
     pub fn failure(&self) -> Option<WatchFailure> {
         let now = Instant::now();
         let state = lock(&self.0);

@@ -12,9 +12,7 @@ use crate::schema::time;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}.{field} cannot be written as protobuf")]
 pub struct EncodeError {
-    /// The message.
     pub message: &'static str,
-    /// The field.
     pub field: &'static str,
 }
 

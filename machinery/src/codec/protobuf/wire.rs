@@ -160,7 +160,6 @@ pub fn write_bytes_key(number: u64, length: usize, out: &mut Vec<u8>) {
 }
 
 /// The size of what [`write_bytes_key`] appends.
-#[must_use]
 pub fn key_bytes(number: u64, length: usize) -> usize {
     varint_bytes(number << 3) + varint_bytes(length as u64)
 }

@@ -10,7 +10,6 @@ pub type Decisions = BTreeMap<AccessCheck, Decision>;
 pub struct AccessCheck {
     /// The namespace and name of a service account; the user of the request if absent.
     pub service_account: Option<(String, String)>,
-    /// The verb.
     pub verb: String,
     /// What the verb is done to.
     pub subject: Subject,
@@ -21,7 +20,6 @@ pub struct AccessCheck {
 pub enum Subject {
     /// A path that is not one of a resource.
     Path(String),
-    /// A resource.
     Resource(ResourceSubject),
 }
 
@@ -38,9 +36,7 @@ pub struct ResourceSubject {
     pub group: String,
     /// The plural name.
     pub resource: String,
-    /// The subresource.
     pub subresource: String,
-    /// The namespace.
     pub namespace: String,
     /// The name of the object.
     pub name: String,
@@ -82,7 +78,6 @@ pub(in crate::policy_expression) enum Stage {
 
 impl Check {
     /// The check of the request's own resource: the variable `authorizer.requestResource`.
-    #[must_use]
     pub fn of_resource(resource: ResourceSubject) -> Self {
         Self {
             stage: Stage::Resource,
@@ -92,7 +87,6 @@ impl Check {
     }
 
     /// The name of the type in expressions.
-    #[must_use]
     pub const fn type_name(&self) -> &'static str {
         match self.stage {
             Stage::Start => "kubernetes.authorization.Authorizer",

@@ -3,7 +3,6 @@
 /// A named format.
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
-    /// The name.
     pub name: &'static str,
     /// The length of its pattern, as costs count it.
     pub(in crate::policy_expression) pattern: u64,

@@ -81,7 +81,6 @@ impl Quantity {
     }
 
     /// The amount, in billionths. Amounts beyond ±(2^63 - 1) count as that.
-    #[must_use]
     pub const fn nanos(self) -> i128 {
         if self.nanos.saturating_abs() > MAX_NANOS {
             self.nanos.signum() * MAX_NANOS

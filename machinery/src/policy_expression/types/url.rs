@@ -2,7 +2,6 @@
 
 use std::net::Ipv6Addr;
 
-/// A URL.
 #[derive(Debug)]
 pub struct Url {
     /// The whole text.

@@ -3,13 +3,11 @@
 use drydock_client::evictionhook::{EvictionHookSpec, EvictionHookStatus};
 
 /// The JSON schema of `spec`.
-#[must_use]
 pub(super) fn spec_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionHookSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionHookStatus>()
 }

@@ -3,13 +3,11 @@
 use drydock_client::evictioninterceptor::{EvictionInterceptorSpec, EvictionInterceptorStatus};
 
 /// The JSON schema of `spec`.
-#[must_use]
 pub(super) fn spec_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<EvictionInterceptorStatus>()
 }

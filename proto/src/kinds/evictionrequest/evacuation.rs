@@ -201,19 +201,16 @@ pub struct EvacuationStatus {
 }
 
 /// The JSON schema of `spec`.
-#[must_use]
 fn spec_schema() -> Value {
     crate::schema::inlined::<EvacuationSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 fn status_schema() -> Value {
     crate::schema::inlined::<EvacuationStatus>()
 }
 
 /// The name of the Evacuation of a pod: its uid and up to 150 bytes of its name.
-#[must_use]
 pub fn name_of_pod(uid: &str, pod: &str) -> String {
     let mut end = pod.len().min(MAX_POD_NAME_PREFIX);
     while !pod.is_char_boundary(end) {
@@ -282,7 +279,6 @@ fn finalizer_of(requester: &str) -> Option<String> {
 }
 
 /// The requester of an instigator finalizer; `None` for other finalizers.
-#[must_use]
 pub fn requester_of(finalizer: &str) -> Option<String> {
     let name = finalizer.strip_prefix(INSTIGATOR_PREFIX)?;
     Some(name.replacen('_', "/", 1))

@@ -165,13 +165,11 @@ pub struct PodEvictionStatus {
 }
 
 /// The JSON schema of `spec`.
-#[must_use]
 fn spec_schema() -> Value {
     crate::schema::inlined::<EvictionRequestSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 fn status_schema() -> Value {
     crate::schema::inlined::<EvictionRequestStatus>()
 }

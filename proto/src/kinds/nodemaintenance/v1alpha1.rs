@@ -87,13 +87,11 @@ pub struct DrainStatus {
 }
 
 /// The JSON schema of `spec`.
-#[must_use]
 fn spec_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 fn status_schema() -> Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }

@@ -3,13 +3,11 @@
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, NodeMaintenanceStatus};
 
 /// The JSON schema of `spec`.
-#[must_use]
 pub fn spec_schema() -> serde_json::Value {
     crate::schema::inlined::<NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 pub(super) fn status_schema() -> serde_json::Value {
     crate::schema::inlined::<NodeMaintenanceStatus>()
 }

@@ -5,13 +5,11 @@ use drydock_client::noderollout::{NodeRolloutSpec, NodeRolloutStatus, Timeouts};
 use serde_json::{Value, json};
 
 /// The default of `spec.action`.
-#[must_use]
 pub fn default_action() -> Value {
     json!({ "external": { "until": "Completed" } })
 }
 
 /// The JSON schema of `spec`.
-#[must_use]
 pub(super) fn spec_schema() -> Value {
     let mut schema = crate::schema::inlined::<NodeRolloutSpec>();
     let template = json!({
@@ -43,7 +41,6 @@ pub(super) fn spec_schema() -> Value {
 }
 
 /// The JSON schema of `status`.
-#[must_use]
 pub(super) fn status_schema() -> Value {
     crate::schema::inlined::<NodeRolloutStatus>()
 }

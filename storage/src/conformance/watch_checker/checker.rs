@@ -42,7 +42,6 @@ pub struct Checker<K, V> {
 
 impl<K: Clone + Debug + Eq + Hash, V: Debug + Eq + Hash> Checker<K, V> {
     /// For a watch that starts after a revision.
-    #[must_use]
     pub fn after(revision: u64, bookmarks: bool) -> Self {
         Self {
             bookmarks,
@@ -55,7 +54,6 @@ impl<K: Clone + Debug + Eq + Hash, V: Debug + Eq + Hash> Checker<K, V> {
     }
 
     /// For a watch that starts with initial events, which a bookmark ends.
-    #[must_use]
     pub fn initial() -> Self {
         Self {
             position: Position::Initial {
@@ -67,7 +65,6 @@ impl<K: Clone + Debug + Eq + Hash, V: Debug + Eq + Hash> Checker<K, V> {
     }
 
     /// The revision that another watch can resume from; `None` during initial events.
-    #[must_use]
     pub fn seen_to(&self) -> Option<u64> {
         let is_live = !matches!(self.position, Position::Initial { .. }) || self.promised > 0;
         is_live.then_some(self.last.max(self.promised))
@@ -235,9 +232,6 @@ impl<K: Clone + Debug + Eq + Hash, V: Debug + Eq + Hash> Checker<K, V> {
     }
 
     /// Whether the watch has delivered every event up to a revision, up to which `selected` must be complete.
-    ///
-    /// # Errors
-    /// As for [`due`](Self::due).
     pub fn has_all_to(&self, revision: u64, selected: &SelectedEvents<K, V>) -> Result<bool, Violation> {
         let is_live = !matches!(self.position, Position::Initial { .. });
         let due = self.due(selected)?;

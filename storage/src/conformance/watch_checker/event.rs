@@ -29,11 +29,9 @@ pub struct Event<K, V> {
 /// What a watch delivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Frame<K, V> {
-    /// An event.
     Event(Event<K, V>),
     /// The promise that every event up to a revision has been delivered.
     Bookmark {
-        /// That revision.
         revision: u64,
         /// Whether it is the bookmark that ends the initial events.
         ends_initial_events: bool,
@@ -78,7 +76,6 @@ pub enum Rule {
 /// A violated rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The rule.
     pub rule: Rule,
     /// The evidence.
     pub detail: String,

@@ -35,9 +35,7 @@ fn fingerprint(key: &impl Hash, value: &impl Hash, revision: u64) -> u64 {
 /// A value that matches the selection, and the revision of the write that stored it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored<V> {
-    /// The value.
     pub value: V,
-    /// The revision.
     pub revision: u64,
 }
 

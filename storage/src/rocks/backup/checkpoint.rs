@@ -28,7 +28,6 @@ const ENGINE: &str = "db";
 /// The name of a backup that is not complete yet, or being removed.
 const UNFINISHED: &str = "unfinished";
 
-/// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFile {
     /// Its size.
@@ -66,7 +65,6 @@ pub struct Manifest {
 pub struct BackupReport {
     /// Its folder.
     pub path: PathBuf,
-    /// Its manifest.
     #[serde(flatten)]
     pub manifest: Manifest,
     /// Older backups that were removed.

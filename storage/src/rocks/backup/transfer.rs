@@ -37,7 +37,6 @@ pub struct ImportReport {
     pub store: Uuid,
     /// The identity of the store the objects come from.
     pub source: Uuid,
-    /// The revision of the source.
     pub source_revision: u64,
     /// The revision of the new store.
     pub revision: u64,

@@ -54,7 +54,6 @@ pub(crate) enum Cramped {
     Objects {
         /// Their bytes.
         found: u64,
-        /// The limit.
         limit: u64,
         /// How far reports and deletions may exceed it.
         reserve: u64,

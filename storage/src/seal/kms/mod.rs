@@ -240,13 +240,11 @@ impl Kms {
     }
 
     /// The name in the configuration.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Why the service is not well, as of the last question; none if it is.
-    #[must_use]
     pub fn trouble(&self) -> Option<String> {
         let health = lock(&self.health);
         if !health.is_asked {

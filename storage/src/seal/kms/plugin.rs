@@ -40,9 +40,7 @@ pub struct Behaviour {
     pub annotations: BTreeMap<String, Vec<u8>>,
     /// Bytes that Encrypt appends to the text.
     pub padding: usize,
-    /// Encrypt fails.
     pub fails_to_encrypt: bool,
-    /// Decrypt fails.
     pub fails_to_decrypt: bool,
     /// What Decrypt returns, if not what Encrypt was given.
     pub decrypts_to: Option<Vec<u8>>,
@@ -116,13 +114,11 @@ impl Plugin {
     }
 
     /// What it does, and what it was asked.
-    #[must_use]
     pub fn behaviour(&self) -> Behaviour {
         lock(&self.behaviour).clone()
     }
 
     /// Its address, as configurations name it.
-    #[must_use]
     pub fn endpoint(&self) -> String {
         format!("unix://{}", self.socket.display())
     }

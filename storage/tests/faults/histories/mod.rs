@@ -127,7 +127,6 @@ async fn until_midway<S: Store>(store: &S, recorder: &Recorder, operations: u64)
     }
 }
 
-/// The revision of a signal.
 fn revision_of_signal(signal: &Signal) -> Revision {
     match signal {
         Signal::Change(event) => event.revision,

@@ -22,7 +22,6 @@ const INDENT: usize = 13;
 const QUOTE: &str = "| ";
 
 /// The explanation as text, with its sentences wrapped at `columns`. The heading and commands are never wrapped.
-#[must_use]
 pub(crate) fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour: Colour) -> String {
     let mut text = FieldWriter {
         lines: Vec::new(),

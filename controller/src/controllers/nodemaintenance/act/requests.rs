@@ -53,7 +53,6 @@ pub(super) enum RequestWriteResult {
 }
 
 impl MaintenanceRequestWriter {
-    #[must_use]
     pub(super) fn new(context: Arc<Context>) -> Self {
         Self {
             context,

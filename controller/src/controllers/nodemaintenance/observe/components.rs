@@ -11,9 +11,7 @@ use crate::controllers::nodemaintenance::nodes::position;
 /// One connected component, as ascending indexes into the lists of maintenances and nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Component {
-    /// Its maintenances.
     pub(crate) maintenances: Vec<usize>,
-    /// Its nodes.
     pub(crate) nodes: Vec<usize>,
 }
 

@@ -33,7 +33,6 @@ id! {
     NodeId
 }
 id! {
-    /// The ID of a pod.
     PodId
 }
 id! {

@@ -237,7 +237,6 @@ impl<'a> Index<'a> {
     }
 }
 
-/// The rules of the rollout's drains.
 pub(super) fn drain_rules(rollout: &NodeRollout) -> DrainRules {
     DrainRules::of(&child_spec(&rollout.spec.template, ""))
 }
