@@ -15,14 +15,20 @@ install -d "$rootfs"/{etc/ssl/certs,usr/lib,usr/local/bin}
 [ -z "${IMAGE_BASE:-}" ] || cp -a "$IMAGE_BASE/." "$rootfs"
 for program in "$@"; do
   install --strip --strip-program="${STRIP:-strip}" "$program" "$rootfs/usr/local/bin/"
-  # ldd fails for a static program.
+  # ldd fails for a static program, and for one of another architecture.
   { ldd "$program" 2>/dev/null || true; } | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | while read -r library; do
     # The base has the system's libraries, but not those that an unoptimized build loads from the cache.
     [[ -n ${IMAGE_BASE:-} && $library =~ ^(/usr)?/lib ]] || install -D "$library" "$rootfs$library"
-    # The image has no ld.so.cache, through which this machine finds the libraries of a GCC outside the system's directories.
-    [[ $library =~ ^(/usr)?/lib ]] || ln -sfn "$library" "$rootfs/usr/lib/${library##*/}"
+    [[ $library =~ ^(/usr)?/lib ]] || echo "${library%/*}" >>"$rootfs/etc/ld.so.conf"
   done
 done
+# Only the cache makes the loader prefer a newer GCC's libraries to those of the base. A cross compiler is the distribution's,
+# so its programs need none.
+if [ -e "$rootfs/etc/ld.so.conf" ]; then
+  /sbin/ldconfig -X -r "$rootfs"
+  # It has inode numbers and times, which differ from build to build.
+  rm -rf "$rootfs/var/cache/ldconfig"
+fi
 # Not the bundle in /etc/ssl, which also has the private CAs of the build machine.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$rootfs/etc/ssl/certs/ca-certificates.crt"
 echo 'nonroot:x:65532:65532::/:/sbin/nologin' >"$rootfs/etc/passwd"

@@ -62,6 +62,15 @@ async fn scenario(name: &str, nodes: u8, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn an_image_loads_the_libraries_of_the_build_and_is_reproducible() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    run(&mut script("tests/nodes/image-libraries.sh")).await?;
+    Ok(())
+}
+
 /// A scenario that runs the workloads of `examples/`.
 async fn example(name: &str, nodes: u8) -> Result<()> {
     if is_skipped()? {
