@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Unpacks Debian's PostgreSQL and PgBouncer, and PyPI's Patroni, into the image patroni:1, once per machine, and installs nothing.
-# Prints a directory with the archive patroni.tar and its files in rootfs/. Needs root, python3, umoci and skopeo.
+# Prints a directory with the archive patroni.tar and its files in rootfs/. Needs root, pip, umoci and skopeo.
 set -euo pipefail
 umask 022
 
@@ -24,7 +24,7 @@ if [ ! -d "$result" ]; then
   apt-get update -qq >&2
   apt-get install -qq --download-only --no-install-recommends -o Dir::State::status="$work/status" -o Dir::Cache::pkgcache= \
     -o Dir::Cache::archives="$work/packages" -o APT::Sandbox::User=root \
-    dash libc-bin patroni pgbouncer postgresql python3-kubernetes python3-pip-whl >&2
+    dash libc-bin patroni pgbouncer postgresql python3-kubernetes >&2
   # Debian's Patroni is years old, and only brings its dependencies.
   rm packages/patroni_*.deb
   # These are for JIT compilation, Debian's wrapper scripts and translations, and are half of the size.
@@ -33,7 +33,7 @@ if [ ! -d "$result" ]; then
     dpkg-deb --fsys-tarfile "$package" | tar --extract --keep-directory-symlink --directory $rootfs \
       --exclude ./usr/share/man --exclude ./usr/share/locale --exclude bitcode --exclude 'changelog*.gz'
   done
-  python3 "$(echo $rootfs/usr/share/python-wheels/pip-*.whl)/pip" install --quiet --no-deps --no-compile --root-user-action ignore \
+  python3 -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --root-user-action ignore \
     --target $rootfs/usr/lib/python3/dist-packages patroni==$patroni_version >&2
   mv $rootfs/usr/lib/python3/dist-packages/bin/patroni{,ctl} $rootfs/usr/bin
   sed -i '1c #!/usr/bin/python3' $rootfs/usr/bin/patroni{,ctl}

@@ -76,6 +76,8 @@ async fn example(name: &str, nodes: u8) -> Result<()> {
     if is_skipped()? {
         return Ok(());
     }
+    // The example's script needs skopeo and umoci, and installs nothing.
+    run(&mut script("tests/nodes/tools.sh")).await?;
     let image = run(&mut script("examples/postgresql/image.sh")).await?;
     scenario(name, nodes, &[&image]).await
 }
