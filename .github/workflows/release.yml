@@ -14,7 +14,7 @@ jobs:
       registry: ${{ steps.settings.outputs.registry }}
       url: ${{ steps.settings.outputs.url }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     - id: settings
       run: deploy/release/github.sh >>"$GITHUB_OUTPUT"
@@ -49,7 +49,7 @@ jobs:
       REGISTRY: ${{ needs.settings.outputs.registry }}
       RELEASE_URL: ${{ needs.settings.outputs.url }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     # macOS runners have another Rust than rust-toolchain.toml names.
     - run: rustup toolchain install --no-self-update
@@ -72,7 +72,7 @@ jobs:
       REGISTRY: ${{ needs.settings.outputs.registry }}
       RELEASE_URL: ${{ needs.settings.outputs.url }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     - uses: ./.github/actions/tools
     - uses: actions/download-artifact@v8
@@ -90,7 +90,7 @@ jobs:
     # cosign signs with the workflow's identity, without a key.
     permissions: {contents: write, packages: write, id-token: write}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     - uses: ./.github/actions/tools
     - uses: actions/download-artifact@v8

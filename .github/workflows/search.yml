@@ -11,7 +11,7 @@ jobs:
     runs-on: ubuntu-24.04
     container: {image: "rust:1.100.1-bookworm", options: --init}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     - uses: ./.github/actions/tools
     - run: make search

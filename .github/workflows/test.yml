@@ -23,13 +23,13 @@ jobs:
       - /usr/share/dotnet:/unused/dotnet
     steps:
     - run: find /unused -mindepth 2 -delete && df -hT / /tmp && stat -fc 'cgroups are on %T' /sys/fs/cgroup
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       # The last release is built from the history.
       with: {fetch-depth: 0, persist-credentials: false}
     - uses: ./.github/actions/tools
     # Kubernetes, etcd and the tools. The name of each directory has its version, so an older cache is safe to start from.
     - id: restored
-      uses: actions/cache/restore@v5
+      uses: actions/cache/restore@v6
       with:
         path: |
           ~/.cache/drydock/cluster
@@ -60,7 +60,7 @@ jobs:
       env:
         JOB: ${{ inputs.job || 'ci' }}
     - if: always() && steps.built.outcome == 'success' && steps.built.outputs.key != steps.restored.outputs.cache-matched-key
-      uses: actions/cache/save@v5
+      uses: actions/cache/save@v6
       with:
         path: |
           ~/.cache/drydock/cluster
