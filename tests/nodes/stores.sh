@@ -15,9 +15,9 @@ release_revision() { helm history drydock -n drydock-system -o json | jq 'last.r
 servers() { system get deployments,statefulsets -l app.kubernetes.io/name=drydock-apiserver -o 'jsonpath={.items[*].kind}'; }
 store_status() { { kubectl drydock doctor -o json || true; } | jq -r '.findings[] | select(.check == "Store").status'; }
 # The file replaces all values, as in a sync from Git.
-apply_values() { show helm upgrade drydock "${CHART:-deploy/chart}" -n drydock-system --reset-values -f "$CLUSTER/$1.yaml"; }
+apply_values() { show helm upgrade drydock "${CHART:-deploy/chart}" -n drydock-system --reset-values -f "$CLUSTER/$1.yaml" "${@:2}"; }
 old_values_are_rejected() { mentions 'objects are in etcd' fails apply_values old; }
-go_back_to() { paste_block stop; REVISION=$1 paste_block rollback; }
+go_back_to() { paste_block stop; REVISION=$1 paste_block revert; }
 
 # With encryption and backups; the values stay in old.yaml.
 install_embedded() {

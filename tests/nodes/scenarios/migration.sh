@@ -21,6 +21,7 @@ in_etcd() {
 }
 backups_uid() { system get pvc drydock-backups -o 'jsonpath={.metadata.uid}'; }
 is_complete() { prints Complete kubectl get nm "drain-$node" -o 'jsonpath={.spec.stage}'; }
+roll_back_to() { show helm rollback drydock "$1" -n drydock-system --wait; }
 # Kubernetes rejects the controller's change, so Helm creates the new servers and deletes nothing.
 fail_to_finish() {
   mentions 'memory limit' fails upgrade_drydock --set storage.migrate=false,controller.resources.limits.memory=1Mi
@@ -44,7 +45,7 @@ before=$(identities)
 version=$(kubectl get evictionhook build -o 'jsonpath={.metadata.resourceVersion}')
 start_load lists_the_hook
 
-step "etcd cannot be reached: the last step is rejected, and a rollback finds the old store as it was"
+step "etcd cannot be reached: the last step is rejected, and the way back finds the old store as it was"
 paste_block migrate
 eventually 300 mentions 'cannot reach any etcd member' migration_log
 mentions 'has not finished' fails upgrade_drydock --set storage.migrate=false
@@ -100,7 +101,7 @@ eventually 120 kubectl drydock doctor
 prints "" store_status
 
 step "A rollback by one step stays on etcd, also after a failure"
-REVISION=$migrated paste_block rollback
+roll_back_to "$migrated"
 fail_to_finish
 go_back_to "$migrated"
 prints StatefulSet servers
@@ -110,13 +111,19 @@ paste_block finish
 
 step "A rollback alone leaves only the old store, which is reported and does not drain the node again"
 start_pod witness "$node"
-REVISION=$released paste_block rollback
+roll_back_to "$released"
 prints StatefulSet servers
 eventually 180 mentions Restored kubectl get nm "drain-$node" -o 'jsonpath={.status.blockers}'
 eventually 60 prints Warning store_status
 
-step "etcd's store can still be chosen"
+step "etcd's store can still be chosen, also after a failed attempt to leave it"
 go_back_to "$finished"
+eventually 120 is_complete
+paste_block stop
+mentions 'memory limit' fails apply_values old --set controller.resources.limits.memory=1Mi
+go_back_to "$finished"
+prints Deployment servers
+prints "" kubectl get validatingwebhookconfiguration drydock-own-evictions --ignore-not-found -o name
 eventually 120 is_complete
 
 step "Deleting the servers confirms the old values"
@@ -130,8 +137,8 @@ step "A sync of the old values without pruning starts a second store, and doctor
 helm template drydock deploy/chart -n drydock-system -f "$CLUSTER/old.yaml" --show-only templates/apiserver/statefulset.yaml | kubectl create -f -
 mentions 'Two stores' fails kubectl drydock doctor
 
-step "The way back ends that, also if Helm 3 needs two attempts after the released chart"
-go_back_to "$released" || go_back_to "$released"
+step "The way back ends that, also after the released chart"
+go_back_to "$released"
 prints StatefulSet servers
 eventually 180 mentions Restored kubectl get nm "drain-$node" -o 'jsonpath={.status.blockers}'
 is_running witness
