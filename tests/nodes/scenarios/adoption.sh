@@ -13,6 +13,10 @@ entries() { kubectl drydock check -o values "$@" | sed -n 's/^ *- "\([^"]*\)".*/
 versions() { kubectl get deployments -o 'jsonpath={.items[*].metadata.generation} {.items[*].metadata.annotations}'; }
 pods_of() { kubectl get pods -l "app=$1" -o name; }
 has_two_pods() { [ "$(pods_of "$1" | wc -l)" -eq 2 ]; }
+webhooks_are_complete() {
+  kubectl get validatingwebhookconfigurations drydock-{eviction-bridge,own-evictions} -o json \
+    | jq -e 'all(.items[].webhooks[].clientConfig; .service.path and .caBundle)'
+}
 
 step "Install Drydock as the README does"
 only_on n2 install_as_in_readme --set bridge.deadline=20m
@@ -83,3 +87,11 @@ upgrade_as_in_header "$CLUSTER/none.yaml"
 eventually 90 prints "" listed
 prints "" entries
 no_request_failed
+
+step "An upgrade that replaces the objects erases the secret paths, and the installer writes new ones"
+paths=$(secret_paths)
+upgrade_drydock --force-replace --server-side=false
+fails prints "$paths" secret_paths 2>/dev/null
+eventually 30 webhooks_are_complete
+bridge_is_called
+eventually 120 kubectl drydock doctor --no-rehearsal
