@@ -45,7 +45,13 @@ impl Bench<'_> {
                 "drain",
                 Run(
                     &plugin,
-                    &["drain", &node, "--wait=false", "--unmanaged-pods=evict"],
+                    &[
+                        "drain",
+                        &node,
+                        "--wait=false",
+                        "--unmanaged-pods=evict",
+                        "--emptydir-pods=evict",
+                    ],
                     &[0],
                 ),
             ),
