@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_machinery::clock::{Clock as _, SystemClock};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Part, Webhooks};
+use drydock_tests::cluster::{Options, Part, Webhooks};
 use drydock_tests::load::{Call, Goal, Report, Unit};
 use drydock_tests::objects::{GROUP_VERSION, ROOT};
 use futures_util::TryStreamExt as _;
@@ -96,7 +96,11 @@ impl Bench<'_> {
         );
         let what = "from a preemptor's creation to its binding, with the webhook to without";
         compare(report, what, 1.25, [reviewed, plain]);
-        self.measure_waits(report, 2 * each).await?;
+        if Options::default().minor_release() >= "1.35" {
+            self.measure_waits(report, 2 * each).await?;
+        } else {
+            report.note("no waits of preemptors: the scheduler waits only from Kubernetes 1.35");
+        }
         self.drydock.stop_part(Part::Controller).await?;
         webhooks.remove(&self.drydock.control_plane().admin()).await?;
         send(
