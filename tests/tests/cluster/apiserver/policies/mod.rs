@@ -30,15 +30,13 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Policies that hosts of some releases reject, since their CEL is older, with the functions that they do not know. This server
 /// would run them.
-const UNKNOWN_TO: [(&str, &[&str]); 4] = [
+const UNKNOWN_TO: [(&str, &[&str]); 3] = [
     // lists.range
     ("cost.outcomes.test", &["1.32", "1.34"]),
     // semver
     ("semver.libraries.test", &["1.32"]),
     // loops with two variables
     ("two-variables.libraries.test", &["1.32"]),
-    // variables of a MutatingAdmissionPolicy in a JSON patch
-    ("conditional.patch.test", &["1.32"]),
 ];
 
 /// Whether hosts of a release accept a policy.
