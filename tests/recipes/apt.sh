@@ -44,6 +44,9 @@ touch "$root"/{dev/null,var/lib/dpkg/status}
 programs=(/bin/{sh,rm,tar} /sbin/{ldconfig,start-stop-daemon} /usr/bin/{apt-get,diff,dpkg,dpkg-deb,dpkg-split} /usr/lib/apt/methods/{copy,file,gpgv,http,store})
 mapfile -t libraries < <(ldd "${programs[@]}" | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | sort -u)
 cp --parents --dereference "${programs[@]}" "${libraries[@]}" /usr/share/dpkg/*table "$root"
+# The loader finds the libstdc++ of a GCC that is newer than the distribution's only through its cache.
+dirname "${libraries[@]}" | sort -u >"$root/etc/ld.so.conf"
+/sbin/ldconfig -X -r "$root"
 echo 'deb [trusted=yes] file:/mirror ./' >"$root/etc/apt/sources.list"
 echo 'Acquire::Retries "0";' >"$root/etc/apt/apt.conf"
 publish kernel 1
