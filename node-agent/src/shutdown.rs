@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::agent::Agent;
 use crate::error::{Error, call, found};
 use crate::logind::Logind;
+use crate::record::Record;
 
 const NAME_PREFIX: &str = "shutdown-";
 /// Below this, a pod with the default grace period cannot end in time.
@@ -32,6 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a shutdown may go without the API. Drydock's own server may be moving off this node.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
+/// How much later than a maintenance's status the node's record may say that the node is drained. The controller repeats a write
+/// to the Node after a conflict, and the agent's watch lags.
+const RECORD_LAG: Duration = Duration::from_secs(2);
 const TTL_SECONDS: i32 = 24 * 3600;
 
 /// Runs until logind stops responding.
@@ -97,7 +101,16 @@ async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
     {
         return Ok("it is the reboot of a rollout");
     }
-    if record.is_drained() && !record.is_selective() {
+    if record.drainers().next().is_some() {
+        // Scripts and rollouts shut a node down as soon as its maintenance says Drained.
+        timeout(RECORD_LAG, agent.until_record(Record::is_drained))
+            .await
+            .ok();
+    }
+    if agent
+        .record()
+        .is_some_and(|record| record.is_drained() && !record.is_selective())
+    {
         return Ok("the node was drained before");
     }
     let maintenances = agent.maintenances();
@@ -431,11 +444,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_node_whose_record_says_drained_just_after_the_shutdown_began_gets_no_second_maintenance() {
+        for (lag, creates) in [(1, 0), (10, 1)] {
+            let api = cluster(&fixtures::drain("Draining", &json!([])));
+            let (agent, logind) = (api.agent(), FakeLogind::default());
+            let steps = async {
+                settle(1).await;
+                logind.is_shutting_down.send_replace(true);
+                settle(lag).await;
+                let drained: Node = object(node(&fixtures::drain(DRAINED, &json!([]))));
+                agent.node.send_replace(Some(drained.into()));
+                settle(10).await;
+            };
+            tokio::select! {
+                result = Box::pin(run(&agent, &logind, false)) => panic!("{result:?}"),
+                () = steps => {}
+            }
+            assert_eq!(api.bodies(CREATE).len(), creates);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_shutdown_that_does_not_happen_is_undone() {
         let api = cluster(&json!({"maintenances": [{"name": "shutdown-n1-abcde", "stage": "Drain"}]}));
         api.put(STORED, stored(BOOT_ID, "True"));
         let completions = || api.bodies(&format!("PATCH {STORED}"));
         during_shutdown(&api.agent(), async |logind| {
+            settle(RECORD_LAG.as_secs()).await;
             assert!(completions().is_empty() && !logind.is_inhibited());
             logind.is_shutting_down.send_replace(false);
             settle(1).await;
