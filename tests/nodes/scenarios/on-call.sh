@@ -40,7 +40,8 @@ paste_block rescue
 paste_block stop-server
 in_rescue_pod 'test -f /var/lib/drydock/data/ballast; mkdir /var/lib/drydock/data.before-ID'
 # shellcheck disable=SC2016
-mapfile -t repairs < <(sed -n 's/^ *|.*| `\(.*\)` |$/\1/p' "$page")
+mapfile -t repairs < <(sed -n '/test=stop-server$/,/test=start-server$/s/.*, run `\([^`]*\)`.*/\1/p' "$page")
+prints 4 echo "${#repairs[@]}"
 for repair in "${repairs[@]}"; do in_rescue_pod "$repair"; done
 in_rescue_pod 'test ! -e /var/lib/drydock/data/ballast; test ! -e /var/lib/drydock/data.before-ID'
 paste_block start-server
