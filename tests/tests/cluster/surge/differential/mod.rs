@@ -139,7 +139,9 @@ async fn compare(cluster: &Cluster, plugin: &Plugin, name: &str, scene: &Scene) 
     let mut preflight = plugin.command(&format!("preflight -l {} -o json", ours.selector()));
     let output = tokio::time::timeout(TIMEOUT, preflight.output()).await??;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(errors.is_empty(), "preflight: {errors}");
+    // The gate is that of the test's own kubelet, and preflight cannot know that it will be removed.
+    let names_gate = scene.app.needs_kubelet() && errors == "not checked: scheduling gates (not simulated)\n";
+    ensure!(errors.is_empty() || names_gate, "preflight: {errors}");
     let prediction = Prediction(serde_json::from_slice(&output.stdout)?);
     drop(setup);
     let by_kubectl = plugin.kubectl_command(&format!("drain -l {}", theirs.selector()));
