@@ -19,8 +19,8 @@ const MAX_ITEMS: usize = 1 << 20;
 
 /// The longest header: a byte, and a number of 64 bits.
 const HEADER_BYTES: usize = 9;
-/// The tag of self-described CBOR.
-const SELF_DESCRIBED: u64 = 55_799;
+/// The tag of self-described CBOR, 55799, as it is written.
+const SELF_DESCRIBED: &[u8] = b"\xd9\xd9\xf7";
 const TIME_TEXT: u64 = 0;
 const TIME_NUMBER: u64 = 1;
 const POSITIVE_BIGNUM: u64 = 2;
@@ -71,7 +71,7 @@ pub fn encode(value: &Value) -> Vec<u8> {
 
 /// Appends the tag that a document begins with.
 pub fn write_start(out: &mut Vec<u8>) {
-    header(Header::Tag(SELF_DESCRIBED), out);
+    out.extend_from_slice(SELF_DESCRIBED);
 }
 
 /// Appends the start of a map; `length` pairs of keys and values must follow.
@@ -136,10 +136,7 @@ pub fn decode(bytes: &[u8]) -> Result<Value, CborError> {
     if bytes.is_empty() {
         return Err(CborError::Empty);
     }
-    let mut items = Items {
-        rest: bytes,
-        left: MAX_ITEMS,
-    };
+    let mut items = Items::of_document(bytes, MAX_ITEMS);
     let value = items.value(0)?;
     if items.rest.is_empty() {
         Ok(value)
@@ -150,10 +147,7 @@ pub fn decode(bytes: &[u8]) -> Result<Value, CborError> {
 
 /// The length in bytes of the first document of a sequence, as [`encode`] writes documents. `None` for malformed bytes.
 pub fn first_length(sequence: &[u8]) -> Option<usize> {
-    let mut items = Items {
-        rest: sequence,
-        left: usize::MAX,
-    };
+    let mut items = Items::of_document(sequence, usize::MAX);
     items.value(0).ok()?;
     Some(sequence.len() - items.rest.len())
 }
@@ -166,6 +160,14 @@ struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
+    /// The leading tag counts towards no limit. Otherwise a document at a limit could be read, but not its encoding.
+    fn of_document(bytes: &'a [u8], limit: usize) -> Self {
+        Self {
+            rest: bytes.strip_prefix(SELF_DESCRIBED).unwrap_or(bytes),
+            left: limit,
+        }
+    }
+
     fn header(&mut self) -> Result<Header, CborError> {
         self.left = self.left.checked_sub(1).ok_or(CborError::TooLarge)?;
         Decoder::from(&mut self.rest).pull().map_err(|error| match error {
@@ -418,6 +420,19 @@ mod tests {
         }
         let many = [&[0x9a, 0, 0x20, 0, 0][..], &vec![0xf6; 1 << 21]].concat();
         assert_eq!(decode(&many), Err(CborError::TooLarge));
+    }
+
+    #[test]
+    fn a_document_at_a_limit_is_read_with_and_without_its_tag() {
+        let deepest = (0..MAX_DEPTH).fold(json!(1), |inner, _| json!([inner]));
+        let longest = json!(vec![(); MAX_ITEMS - 1]);
+        for value in [deepest, longest] {
+            let tagged = encode(&value);
+            assert_eq!(first_length(&tagged), Some(tagged.len()));
+            for bytes in [&tagged[..], &tagged[SELF_DESCRIBED.len()..]] {
+                assert_eq!(decode(bytes).map(|read| read == value), Ok(true));
+            }
+        }
     }
 
     #[test]
