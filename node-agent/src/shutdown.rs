@@ -92,6 +92,7 @@ async fn warn_about_setup(logind: &impl Logind, delay: Duration) -> Result<(), E
 
 /// Returns why the shutdown need not wait any longer.
 async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
+    let began = Instant::now();
     // A second maintenance would keep the node out of service after the first one is completed.
     let record = agent.record().unwrap_or_default();
     let rebooting_for = agent.rebooting_for.borrow().clone();
@@ -114,7 +115,8 @@ async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
         return Ok("the node was drained before");
     }
     let maintenances = agent.maintenances();
-    let (created, announced) = tokio::join!(create(agent, delay), write_condition(agent, condition()));
+    let left = delay.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
+    let (created, announced) = tokio::join!(create(agent, left), write_condition(agent, condition()));
     if let Err(error) = announced {
         tracing::warn!("{error}");
     }
@@ -461,6 +463,13 @@ mod tests {
                 () = steps => {}
             }
             assert_eq!(api.bodies(CREATE).len(), creates);
+            for created in api.bodies(CREATE) {
+                let escalation = &created["spec"]["escalation"];
+                assert_eq!(
+                    escalation["ignoreBudgetsAfterSeconds"], 299,
+                    "half of what is left"
+                );
+            }
         }
     }
 
