@@ -160,7 +160,7 @@ rules:
 - apiGroups: [""]
   resources: [nodes/status]
   verbs: [patch]
-# It labels its own pods for the stand-in's Service, and removes the bridge's annotations and scheduling gates.
+# It labels its own pods for the stand-in's Service, waits for old controllers, and removes the bridge's annotations and scheduling gates.
 # Deleting an EvictionRequest requires permission to delete its pod.
 - apiGroups: [""]
   resources: [pods]
@@ -1108,7 +1108,8 @@ spec:
         secret: {secretName: drydock-controller-serving}
 ---
 # drydock-installer keeps the certificates, and registers the APIServices once a server is ready. It is ready when they are
-# available, so waiting for it means waiting until Drydock is usable.
+# available and no old controller runs, so waiting for it means waiting until Drydock is usable, with its new settings.
+# The checksum replaces its pods whenever those of the controller are replaced.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -1123,6 +1124,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      annotations: {"checksum/controller":"cce67b9d596bb5c19605045be872e891e56a84a78a3afb0c7f59abedabe8a48e"}
     spec:
       serviceAccountName: drydock-installer
       priorityClassName: "system-cluster-critical"

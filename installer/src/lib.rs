@@ -5,6 +5,7 @@
 
 mod args;
 mod certificates;
+mod controller_upgrade;
 mod error;
 mod failover;
 mod health;

@@ -17,7 +17,9 @@ use crate::health::Health;
 use crate::host::{self, Host};
 use crate::registration::{self, Registration};
 use crate::stand_in::StandIn;
-use crate::{Error, INSTALLER, listener, node_labels, registered, uninstall, webhook_paths};
+use crate::{
+    Error, INSTALLER, controller_upgrade, listener, node_labels, registered, uninstall, webhook_paths,
+};
 
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,6 +86,7 @@ async fn reconcile_for_ever(
     let mut rotations = Rotation::all(flags);
     let mut registrations = Registration::all();
     let mut reported = Vec::new();
+    let mut awaits_controller = true;
     let idle = rotations
         .iter()
         .map(Rotation::max_interval)
@@ -106,6 +109,11 @@ async fn reconcile_for_ever(
         stand_in.observe(registrations.iter().any(|it| it.is_failing));
         if versions.iter().all(Result::is_ok) {
             outcomes.push(uninstall::finish_earlier(host).await);
+        }
+        if awaits_controller {
+            let upgraded = controller_upgrade::check(host, now).await;
+            awaits_controller = upgraded.is_err();
+            outcomes.push(upgraded);
         }
         let errors: Vec<Error> = outcomes
             .into_iter()

@@ -13,6 +13,10 @@ entries() { kubectl drydock check -o values "$@" | sed -n 's/^ *- "\([^"]*\)".*/
 versions() { kubectl get deployments -o 'jsonpath={.items[*].metadata.generation} {.items[*].metadata.annotations}'; }
 pods_of() { kubectl get pods -l "app=$1" -o name; }
 has_two_pods() { [ "$(pods_of "$1" | wc -l)" -eq 2 ]; }
+old_controllers_have_ended() {
+  system get pods -l app.kubernetes.io/name=drydock-controller -o json \
+    | jq -e 'all(.items[]; (.metadata.deletionTimestamp | not) or .status.phase != "Running")'
+}
 webhooks_are_complete() {
   kubectl get validatingwebhookconfigurations drydock-{eviction-bridge,own-evictions} -o json \
     | jq -e 'all(.items[].webhooks[].clientConfig; .service.path and .caBundle)'
@@ -45,6 +49,7 @@ prints "" listed
 
 step "helm upgrade opts them in, keeps the other settings, and edits no workload"
 upgrade_as_in_header "$values"
+old_controllers_have_ended
 eventually 90 prints "gated operated search" listed
 mentions 'deadline: 20m' helm get values drydock -n drydock-system
 prints "$before" versions
@@ -80,6 +85,13 @@ bridge_is_called
 pod=$(pods_of search)
 mentions 'disruption budget' fails kubectl drain n2 --pod-selector app=search --delete-emptydir-data --timeout 15s
 prints "$pod" pods_of search
+kubectl uncordon n2
+
+step "A drain right after the upgrade that adds an entry gets its surge"
+kubectl drydock check -o values | sed 's|# - "default/search|- "default/search|' >"$values"
+upgrade_as_in_header "$values"
+kubectl_drain n2 --pod-selector app=search --timeout 90s
+fails prints "$pod" pods_of search
 kubectl uncordon n2
 
 step "The file that check printed first removes the last entries"

@@ -1,5 +1,8 @@
 # drydock-installer keeps the certificates, and registers the APIServices once a server is ready. It is ready when they are
-# available, so waiting for it means waiting until Drydock is usable.
+# available and no old controller runs, so waiting for it means waiting until Drydock is usable, with its new settings.
+# The checksum replaces its pods whenever those of the controller are replaced.
+{{- $checksum := include (print .Template.BasePath "/controller/deployment.yaml") . | sha256sum }}
+{{- $installer := mergeOverwrite (deepCopy .Values.installer) (dict "podAnnotations" (dict "checksum/controller" $checksum)) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,7 +21,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-installer}
   template:
     metadata:
-      {{- include "drydock.podMetadata" (list . .Values.installer (include "drydock.labels" (list . "drydock-installer"))) | nindent 6 }}
+      {{- include "drydock.podMetadata" (list . $installer (include "drydock.labels" (list . "drydock-installer"))) | nindent 6 }}
     spec:
       serviceAccountName: drydock-installer
       {{- include "drydock.pod" (dict "root" . "component" .Values.installer "stateless" true "avoidDrainedNodes" "preferred") | nindent 6 }}

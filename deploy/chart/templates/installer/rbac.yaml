@@ -61,7 +61,7 @@ rules:
 - apiGroups: [""]
   resources: [nodes/status]
   verbs: [patch]
-# It labels its own pods for the stand-in's Service, and removes the bridge's annotations and scheduling gates.
+# It labels its own pods for the stand-in's Service, waits for old controllers, and removes the bridge's annotations and scheduling gates.
 # Deleting an EvictionRequest requires permission to delete its pod.
 - apiGroups: [""]
   resources: [pods]
