@@ -26,6 +26,8 @@ use crate::scenes::twins::comparison::{Outage, Ticket, compare};
 
 /// Replaces the named stories, as in `17,4/2/0`.
 const STORIES: &str = "DRYDOCK_STORIES";
+/// Its outcome needs a fault that only the simulator injects. `member_hands_over_while_it_is_unready` is the same without that fault.
+const DECIDED_BY_ITS_FAULT: &str = "member_recovers_between_its_slot_and_its_call";
 /// Replaces the seeds of the slow test, as in `17` or `3,200..400`.
 const SEEDS: &str = "DRYDOCK_TWIN_SEEDS";
 const MANY_SEEDS: std::ops::Range<u64> = 0..100;
@@ -158,14 +160,16 @@ async fn many_drains_are_never_worse_than_without_drydock() -> Result<()> {
     Ok(())
 }
 
-/// The simulator's faults of the controller and its watches are left out.
+/// The simulator's faults of the controller and its watches are left out. The stories take half an hour of real time.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn stories_keep_the_rules() -> Result<()> {
     if !Namespaces::are_possible() {
         return drydock_tests::skip(NEEDS_ROOT);
     }
-    let playable = NAMED.iter().filter(|(_, story)| !story().has_outage());
+    let playable = NAMED
+        .iter()
+        .filter(|(name, story)| !story().has_outage() && *name != DECIDED_BY_ITS_FAULT);
     let names = std::env::var(STORIES)
         .unwrap_or_else(|_| playable.map(|(name, _)| *name).collect::<Vec<_>>().join(","));
     let stories = names.split(',').map(|name| Ok((name, Story::find(name)?)));

@@ -103,24 +103,33 @@ pub(super) fn peer_recovers_after_a_hand_over() -> Story {
     story(Room::Plenty, vec![db], acts)
 }
 
-/// The PDB lets the unready pod go, so it gets a slot. The next leader finds it ready, and so does not call it.
-pub(super) fn member_recovers_between_its_slot_and_its_call() -> Story {
+fn only_member_is_unready_for_a_moment() -> Story {
     let db = App {
         budget: Budget::MinAvailable(Amount::Pods(1)),
         lets_unready_go: true,
         ..member("db", &[0], ends_readiness("db", Outcome::Succeeds))
     };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 50, Ending::Returns)),
+        (6, unready("db", 0, 4)),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The PDB lets the unready pod go, so it gets a slot and its call.
+pub(super) fn member_hands_over_while_it_is_unready() -> Story {
+    only_member_is_unready_for_a_moment().with(45, Act::Has { node: 0, pods: 0 })
+}
+
+/// The leader is killed after the pod has got its slot. The next leader finds the pod ready, and so does not call it.
+pub(super) fn member_recovers_between_its_slot_and_its_call() -> Story {
     let kill = Fault::Kill {
         after_calls: 8,
         seconds: 1,
     };
-    let acts = vec![
-        (0, drain(Drainer::Patient, 0, 50, Ending::Returns)),
-        (5, Act::Fault(kill)),
-        (6, unready("db", 0, 4)),
-        (45, Act::Has { node: 0, pods: 1 }),
-    ];
-    story(Room::Plenty, vec![db], acts)
+    only_member_is_unready_for_a_moment()
+        .with(5, Act::Fault(kill))
+        .with(45, Act::Has { node: 0, pods: 1 })
 }
 
 /// An unready member needs no room in its group, and the next leader calls it. A plain drain would have evicted it at once.

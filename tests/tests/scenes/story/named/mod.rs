@@ -91,6 +91,7 @@ pub(crate) const NAMED: &[Named] = named![
     hand_overs::notice_arrives_during_a_hand_over,
     hand_overs::peer_recovers_after_a_hand_over,
     hand_overs::detached_pod_stays_after_its_drain_is_canceled,
+    hand_overs::member_hands_over_while_it_is_unready,
     hand_overs::member_recovers_between_its_slot_and_its_call,
     hand_overs::last_member_recovers_between_its_slot_and_its_call,
     limits::replica_in_service_is_evicted_at_the_same_instant,
