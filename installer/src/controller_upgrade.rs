@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use drydock_drain::pods::is_terminal;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -33,7 +34,7 @@ fn is_under_way(pods: &[Pod], now: Timestamp) -> bool {
 fn may_run(pod: &Pod, now: Timestamp) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let grace_end = pod.metadata.deletion_timestamp.as_ref();
-    !matches!(phase, Some("Succeeded" | "Failed")) && grace_end.is_none_or(|end| now <= end.0)
+    !is_terminal(phase) && grace_end.is_none_or(|end| now <= end.0)
 }
 
 #[cfg(test)]
