@@ -4,8 +4,10 @@
 //! on open connections even longer. A drain in that time would get the old settings, and so no surge after a new opt-in.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use drydock_drain::pods::is_terminal;
+use drydock_machinery::clock::{Clock, SystemClock};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -22,6 +24,16 @@ pub(crate) async fn check(host: &Host, now: Timestamp) -> Result<(), Error> {
         return Err(Error::Waiting(format!("the old pods of {CONTROLLER} to end")));
     }
     Ok(())
+}
+
+/// Returns once [`check`] succeeds.
+pub(crate) async fn wait(host: &Host, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        if check(host, SystemClock.now()).await.is_ok() {
+            return;
+        }
+    }
 }
 
 fn is_under_way(pods: &[Pod], now: Timestamp) -> bool {

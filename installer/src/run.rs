@@ -128,7 +128,14 @@ async fn reconcile_for_ever(
             tracing::info!("Drydock's API is available");
         }
         reported = report(host, errors.iter().chain(&warning), &reported).await;
-        tokio::time::sleep(if errors.is_empty() { idle } else { BUSY_INTERVAL }).await;
+        match errors.len() {
+            0 => tokio::time::sleep(idle).await,
+            // A stuck rollout may last for days, and nothing else needs a pass every second meanwhile.
+            1 if awaits_controller => {
+                let _ = tokio::time::timeout(idle, controller_upgrade::wait(host, BUSY_INTERVAL)).await;
+            }
+            _ => tokio::time::sleep(BUSY_INTERVAL).await,
+        }
     }
 }
 

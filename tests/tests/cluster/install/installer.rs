@@ -190,7 +190,7 @@ impl Installation<'_> {
     }
 
     /// The verb and URI of each of the installer's calls to this control plane so far.
-    fn calls(&self) -> Result<Vec<String>> {
+    pub(super) fn calls(&self) -> Result<Vec<String>> {
         let log = std::fs::read_to_string(self.drydock.control_plane().audit_log())?;
         let user = format!("system:serviceaccount:{NAMESPACE}:{INSTALLER}");
         (log.lines().filter(|line| line.contains(&user)))

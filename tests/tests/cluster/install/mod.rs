@@ -2,6 +2,7 @@
 
 mod accounts;
 mod chart;
+mod controller_upgrade;
 mod drained_nodes;
 pub(crate) mod installer;
 mod least_privilege;
