@@ -19,3 +19,8 @@ git ls-files '*go.sum' | while read -r lock; do
     | "\(.Path) \(.Version)" | select([. + ("/go.mod ", " ") | inside($sums)] | all | not)')
   [ -z "$missing" ] || fail "$lock lacks $missing: run go mod tidy there"
 done
+
+# A module that uses clients/go from this checkout stops building when clients/go requires newer versions than it does.
+git grep -l '=> .*/clients/go$' -- '*go.mod' | while read -r manifest; do
+  GOWORK=off go -C "${manifest%/go.mod}" list -mod=readonly -m all >/dev/null || fail "if $manifest is outdated, run go mod tidy there"
+done
