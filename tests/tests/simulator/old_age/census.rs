@@ -1,6 +1,6 @@
 //! Counts Drydock's objects, marks and metric series each morning, and finds those that keep growing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::lock;
@@ -29,6 +29,16 @@ impl Census {
         self.0.entry(what.to_owned()).or_default().push(count);
     }
 
+    /// A rollout records its newest 500 nodes, and these days bring fewer. So the record may grow, but only by new nodes.
+    fn add_record(&mut self, record: &Value) -> Result<()> {
+        let finished = record.as_array().context("a rollout has no record")?;
+        let uids: BTreeSet<_> = finished.iter().map(|one| one["uid"].as_str()).collect();
+        ensure!(uids.len() == finished.len(), "a node is recorded twice: {record}");
+        let largest = finished.iter().map(leaves).max();
+        self.add("fields of a finished node", largest.unwrap_or_default());
+        Ok(())
+    }
+
     pub(super) async fn take(&mut self, stage: &Stage) -> Result<()> {
         let all = async |kind| stage.cluster.list(&path(kind, "", "")).await;
         for kind in ["EvictionRequest", "NodeMaintenance"] {
@@ -39,11 +49,15 @@ impl Census {
                 json!(left)
             );
         }
-        for kind in ["NodeRollout", "EvictionHook"] {
-            self.add(
-                &format!("fields of {kind}s"),
-                all(kind).await?.iter().map(leaves).sum(),
-            );
+        let mut rollouts = all("NodeRollout").await?;
+        for rollout in &mut rollouts {
+            self.add_record(&rollout["status"]["finishedNodes"].take())?;
+        }
+        for (kind, objects) in [
+            ("NodeRollout", rollouts),
+            ("EvictionHook", all("EvictionHook").await?),
+        ] {
+            self.add(&format!("fields of {kind}s"), objects.iter().map(leaves).sum());
         }
         for kind in ["Node", "Pod", "Deployment", "ReplicaSet", "Namespace"] {
             let marks = |one: &Value| {

@@ -40,7 +40,7 @@ pub(super) async fn kubectl_drain(trial: &Trial<'_>, node: &str) -> Result<()> {
 pub(super) struct Pool<'a> {
     trial: &'a Trial<'a>,
     rollout: Value,
-    /// The UIDs of the nodes that have had their action, or that an action has made.
+    /// The UIDs of the nodes that have had their action.
     acted: BTreeSet<String>,
 }
 
@@ -78,11 +78,10 @@ impl<'a> Pool<'a> {
         self.delete(REUSED).await?;
         self.settle().await?;
 
-        // The action replaces its node.
+        // The action replaces its node. Without a trigger, the replacement needs an action of its own.
         self.join(REUSED).await?;
         self.reaches("Acting").await?;
-        let made = self.join("made").await?;
-        self.acted.insert(uid(&made).to_owned());
+        self.join("made").await?;
         self.delete(REUSED).await?;
         self.settle().await?;
         self.delete("made").await?;
@@ -140,8 +139,9 @@ impl<'a> Pool<'a> {
         Ok(())
     }
 
-    async fn join(&self, name: &str) -> Result<Value> {
-        self.trial.scope.add_node(node(name).with(capacity(20))).await
+    async fn join(&self, name: &str) -> Result<()> {
+        let joined = node(name).with(capacity(20));
+        self.trial.scope.add_node(joined).await.map(drop)
     }
 
     /// Adds a node with a pod that no kubelet stops, and waits for this phase.
