@@ -20,7 +20,7 @@
 #
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
-# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Karpenter, krew, Prometheus, VPA, Argo Rollouts, Velero) is a Go module of its own beside this script, since
+# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Helm, Karpenter, krew, Prometheus, VPA, Argo Rollouts, Velero) is a Go module of its own beside this script, since
 # their requirements conflict, with its own folder in the cache, so that an interrupted run keeps
 # what it finished. A folder's name ends in a hash of everything that determines its contents.
 set -euo pipefail
@@ -174,7 +174,7 @@ if [ "$only" = sample-apiserver ]; then
 fi
 
 if [ "$only" = helm ]; then
-  only "$cache/helm-$(key "$here/../clients/gitops" "")" "$here/../clients/gitops" "" "2 minutes" helm.sh/helm/v4/cmd/helm
+  only "$cache/helm-$(key "$here/helm" "")" "$here/helm" "" "2 minutes" helm.sh/helm/v4/cmd/helm
 fi
 
 if [ "$only" = coredns ]; then

@@ -4,6 +4,5 @@
 package gitops
 
 import (
-	_ "helm.sh/helm/v4/cmd/helm"
 	_ "sigs.k8s.io/kustomize/kustomize/v5"
 )
