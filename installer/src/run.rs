@@ -132,7 +132,8 @@ async fn reconcile_for_ever(
             0 => tokio::time::sleep(idle).await,
             // A stuck rollout may last for days, and nothing else needs a pass every second meanwhile.
             1 if awaits_controller => {
-                let _ = tokio::time::timeout(idle, controller_upgrade::wait(host, BUSY_INTERVAL)).await;
+                let upgraded = controller_upgrade::wait(host, BUSY_INTERVAL);
+                tokio::time::timeout(idle, upgraded).await.ok();
             }
             _ => tokio::time::sleep(BUSY_INTERVAL).await,
         }
