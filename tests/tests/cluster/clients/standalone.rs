@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use drydock_tests::clients::{Kubectl, Protocol, eventually};
+use drydock_tests::cluster::Options;
 use drydock_tests::manual;
 use drydock_tests::objects::{ROOT, idle_maintenance};
 use drydock_tests::standalone::Standalone;
@@ -95,10 +96,14 @@ async fn kubectl_validates_and_applies_a_list_and_names_an_unknown_kind() -> Res
     let maintenance = idle_maintenance("a", "node-a");
     let mut misspelled = maintenance.clone();
     misspelled["spec"]["resaon"] = json!("disk");
-    contains(
-        &shell.ends(&apply(list(&misspelled)), 1).await?,
-        "unknown field \"resaon\"",
-    )?;
+    let rejection = shell.ends(&apply(list(&misspelled)), 1).await?;
+    if Options::default().minor_release() < "1.38" {
+        contains(&rejection, "unknown field \"resaon\"")?;
+    } else {
+        // Newer releases of kubectl leave each item of a list to the server, which creates the valid ones.
+        contains(&rejection, "unknown field \"spec.resaon\"")?;
+        shell.run("kubectl delete configmap a").await?;
+    }
     let printed = shell.run(&apply(list(&maintenance))).await?;
     assert_eq!(printed.matches("/a created").count(), 2, "{printed}");
     shell
