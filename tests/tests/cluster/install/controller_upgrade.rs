@@ -3,7 +3,6 @@
 use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::NAMESPACE;
-use serde_json::json;
 
 use super::installer::{CURRENT, with_cluster};
 use crate::fixture::{Build as _, TIMEOUT, path, pod};
@@ -12,14 +11,7 @@ use crate::fixture::{Build as _, TIMEOUT, path, pod};
 #[ignore = "slow: make test-all"]
 async fn during_a_stuck_rollout_the_installer_is_unready_and_polls_only_the_pods() -> Result<()> {
     with_cluster(async |cluster| {
-        cluster
-            .until(&path("ServiceAccount", NAMESPACE, "default"), |_| true)
-            .await?;
-        let unrestricted =
-            json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": null } } });
-        cluster
-            .patch("/api/v1/namespaces/drydock-system", unrestricted)
-            .await?;
+        cluster.admit_any_pod().await?;
         for revision in ["old", "new"] {
             let controller = pod(revision)
                 .label("app.kubernetes.io/name", "drydock-controller")

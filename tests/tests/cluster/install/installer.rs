@@ -189,6 +189,17 @@ impl Installation<'_> {
         Ok(())
     }
 
+    /// Lets Drydock's namespace admit pods of the default service account that have no security context.
+    pub(super) async fn admit_any_pod(&self) -> Result<()> {
+        let account = "/api/v1/namespaces/drydock-system/serviceaccounts/default";
+        self.until(account, |_| true).await?;
+        let unrestricted =
+            json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": null } } });
+        self.patch("/api/v1/namespaces/drydock-system", unrestricted)
+            .await
+            .map(drop)
+    }
+
     /// The verb and URI of each of the installer's calls to this control plane so far.
     pub(super) fn calls(&self) -> Result<Vec<String>> {
         let log = std::fs::read_to_string(self.drydock.control_plane().audit_log())?;

@@ -23,16 +23,7 @@ const OWNED: &str = "/api/v1/namespaces/default/configmaps/owned";
 async fn prepare(cluster: &Installation<'_>) -> Result<[u16; 2]> {
     let service = json!({ "metadata": { "name": SERVICE }, "spec": { "type": "ExternalName", "externalName": "localhost" } });
     cluster.caller.post(SERVICES, &service).await?.expect(201)?;
-    cluster
-        .until(
-            "/api/v1/namespaces/drydock-system/serviceaccounts/default",
-            |_| true,
-        )
-        .await?;
-    let unrestricted = json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": null } } });
-    cluster
-        .patch("/api/v1/namespaces/drydock-system", unrestricted)
-        .await?;
+    cluster.admit_any_pod().await?;
     for name in ["one", "two", "dead"] {
         let labels = json!({ "app.kubernetes.io/name": "drydock-installer", LABEL: (name == "dead").then_some("true") });
         let created = cluster.create(pod(name).namespace(NAMESPACE)).await?;
