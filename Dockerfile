@@ -30,7 +30,7 @@ RUN gnu=$(echo "$TARGETARCH" | sed 's/amd64/x86_64/; s/arm64/aarch64/')-linux-gn
     && deploy/images/rootfs.sh /rootfs/node-agent /programs/drydock-node-agent
 
 FROM scratch AS base
-ARG VERSION=0.13.0
+ARG VERSION=0.14.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.version=$VERSION \
       org.opencontainers.image.revision=$REVISION \

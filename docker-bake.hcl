@@ -3,7 +3,7 @@
 #   REGISTRY=registry.example.com/drydock docker buildx bake --push
 
 variable "REGISTRY" { default = "" }
-variable "TAG" { default = "0.13.0" }
+variable "TAG" { default = "0.14.0" }
 variable "PLATFORMS" { default = "linux/amd64" }
 variable "PROFILE" { default = "release" }
 variable "REVISION" { default = "unknown" }

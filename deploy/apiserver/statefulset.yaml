@@ -5,7 +5,7 @@ kind: StatefulSet
 metadata:
   name: drydock-apiserver
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {downscaler/exclude: "true"}
 spec:
   replicas: 1
@@ -14,7 +14,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
     spec:
       serviceAccountName: drydock-apiserver
       # After SIGTERM, writes end within 34 s; then watches end and the store is closed.
@@ -40,7 +40,7 @@ spec:
             weight: 100
       containers:
       - name: drydock-apiserver
-        image: "drydock-apiserver:0.13.0"
+        image: "drydock-apiserver:0.14.0"
         args:
         - serve
         - --bind-address=0.0.0.0

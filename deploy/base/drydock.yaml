@@ -17,7 +17,7 @@ kind: PodDisruptionBudget
 metadata:
   name: drydock-controller
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {downscaler/exclude: "true"}
 spec:
   maxUnavailable: 1
@@ -61,7 +61,7 @@ kind: ConfigMap
 metadata:
   name: drydock-controller
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
 data:
   apiserver.kubeconfig: |
     apiVersion: v1
@@ -987,7 +987,7 @@ kind: Deployment
 metadata:
   name: drydock-controller
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false", downscaler/exclude: "true"}
 spec:
   replicas: 2
@@ -995,7 +995,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
     spec:
       serviceAccountName: drydock-controller
       terminationGracePeriodSeconds: 30
@@ -1045,7 +1045,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: drydock-controller}
       containers:
       - name: drydock-controller
-        image: "drydock-controller:0.13.0"
+        image: "drydock-controller:0.14.0"
         args:
         - --leader-elect
         - --leader-elect-resource-namespace=drydock-system
@@ -1115,7 +1115,7 @@ kind: Deployment
 metadata:
   name: drydock-installer
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false", downscaler/exclude: "true"}
 spec:
   replicas: 2
@@ -1123,7 +1123,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-installer}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
       annotations: {"checksum/controller":"cce67b9d596bb5c19605045be872e891e56a84a78a3afb0c7f59abedabe8a48e"}
     spec:
       serviceAccountName: drydock-installer
@@ -1160,7 +1160,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: drydock-installer}
       containers:
       - name: drydock-installer
-        image: "drydock-controller:0.13.0"
+        image: "drydock-controller:0.14.0"
         command: [drydock-installer]
         args:
         - run
@@ -1204,7 +1204,7 @@ kind: StatefulSet
 metadata:
   name: drydock-apiserver
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {downscaler/exclude: "true"}
 spec:
   replicas: 1
@@ -1213,7 +1213,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
     spec:
       serviceAccountName: drydock-apiserver
       # After SIGTERM, writes end within 34 s; then watches end and the store is closed.
@@ -1239,7 +1239,7 @@ spec:
             weight: 100
       containers:
       - name: drydock-apiserver
-        image: "drydock-apiserver:0.13.0"
+        image: "drydock-apiserver:0.14.0"
         args:
         - serve
         - --bind-address=0.0.0.0

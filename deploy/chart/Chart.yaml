@@ -2,6 +2,6 @@ apiVersion: v2
 name: drydock
 description: Cooperative pod eviction and declarative node maintenance
 type: application
-version: 0.13.0
-appVersion: 0.13.0
+version: 0.14.0
+appVersion: 0.14.0
 kubeVersion: ">=1.32.0-0"

@@ -8,7 +8,7 @@ kind: ConfigMap
 metadata:
   name: drydock-controller
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
 data:
   apiserver.kubeconfig: |
     apiVersion: v1
@@ -31,7 +31,7 @@ kind: Deployment
 metadata:
   name: drydock-controller
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false", downscaler/exclude: "true"}
 spec:
   replicas: 2
@@ -39,7 +39,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
     spec:
       serviceAccountName: drydock-controller
       terminationGracePeriodSeconds: 30
@@ -81,7 +81,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: drydock-controller}
       containers:
       - name: drydock-controller
-        image: "drydock-controller:0.13.0"
+        image: "drydock-controller:0.14.0"
         args:
         - --leader-elect
         - --leader-elect-resource-namespace=drydock-system

@@ -5,7 +5,7 @@ kind: Job
 metadata:
   name: drydock-uninstall
   namespace: "drydock-system"
-  labels: {app.kubernetes.io/name: drydock-uninstall, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+  labels: {app.kubernetes.io/name: drydock-uninstall, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-weight: "1"
@@ -22,7 +22,7 @@ spec:
       onPodConditions: [{type: DisruptionTarget, status: "True"}]
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-uninstall, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.13.0"}
+      labels: {app.kubernetes.io/name: drydock-uninstall, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
     spec:
       serviceAccountName: drydock-installer
       restartPolicy: Never
@@ -54,7 +54,7 @@ spec:
             weight: 100
       containers:
       - name: drydock-installer
-        image: "drydock-controller:0.13.0"
+        image: "drydock-controller:0.14.0"
         command: [drydock-installer]
         args: ["uninstall","--namespace=drydock-system"]
         imagePullPolicy: IfNotPresent
