@@ -122,17 +122,14 @@ async fn serve_term(
         clock,
         Arc::clone(&fence),
     );
-    let (annotations, latest) = watch::channel(annotation(&Watermark {
-        holder: identity.clone(),
-        ..Watermark::default()
-    }));
+    let (annotations, latest) = watch::channel(annotation(&Watermark::default()));
     let mut election = election.named(LEASE).with_annotations(latest);
     if !election.acquire(|| observer.why_cannot_record(), cancel).await {
         return;
     }
     let term = cancel.child_token();
     let recording = async {
-        let recorder = Recorder::new(observer, host).with_watermark(identity, annotations);
+        let recorder = Recorder::new(observer, host).with_watermark(annotations);
         recorder.run(&fence, &term).await;
         term.cancel();
     };

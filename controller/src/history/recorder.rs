@@ -63,8 +63,8 @@ pub(super) struct Recorder<'a> {
     checked: Timestamp,
     scale_read_at: HashMap<WorkloadRef, Timestamp>,
     stop_detector: DrainerStopDetector,
-    /// This replica's identity in the Lease, and the Lease's annotations.
-    lease: (String, watch::Sender<Annotations>),
+    /// The Lease's annotations.
+    annotations: watch::Sender<Annotations>,
     /// The error of the last write, kept so that a repeated error is logged only once.
     failure: Option<String>,
 }
@@ -90,15 +90,14 @@ impl<'a> Recorder<'a> {
             checked: Timestamp::default(),
             scale_read_at: HashMap::new(),
             stop_detector: DrainerStopDetector::default(),
-            lease: Default::default(),
+            annotations: watch::Sender::default(),
             failure: None,
         }
     }
 
     /// Makes the recorder publish, in these annotations of its Lease, up to when the stored history is complete.
-    pub(super) fn with_watermark(self, holder: &str, annotations: watch::Sender<Annotations>) -> Self {
-        let lease = (holder.to_owned(), annotations);
-        Self { lease, ..self }
+    pub(super) fn with_watermark(self, annotations: watch::Sender<Annotations>) -> Self {
+        Self { annotations, ..self }
     }
 
     fn now(&self) -> Timestamp {
@@ -180,9 +179,7 @@ impl<'a> Recorder<'a> {
             self.write(fence).await;
         }
         if let Some(version) = self.config_map.version().filter(|_| !self.has_changed) {
-            let (holder, annotations) = &self.lease;
-            annotations.send_replace(annotation(&Watermark {
-                holder: holder.clone(),
+            self.annotations.send_replace(annotation(&Watermark {
                 resource_version: version.to_owned(),
                 until: self.history.observed_until,
             }));

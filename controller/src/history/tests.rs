@@ -830,12 +830,9 @@ async fn the_watermark_never_passes_what_is_not_written() {
     let mut world = World::new(&Value::Null);
     let (observer, clients) = (world.start(&["db"]), world.clients.clone());
     let (annotations, latest) = tokio::sync::watch::channel(Vec::new());
-    let mut recorder = recorder(&observer, &clients)
-        .await
-        .with_watermark("a", annotations);
+    let mut recorder = recorder(&observer, &clients).await.with_watermark(annotations);
     let until = || {
         let watermark: Watermark = serde_json::from_str(&latest.borrow()[0].1).unwrap();
-        assert_eq!(watermark.holder, "a");
         watermark.until.as_second() - START
     };
     world.pass(5, Some(&mut recorder)).await;

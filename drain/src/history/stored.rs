@@ -23,9 +23,6 @@ pub const WATERMARK_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/reco
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Watermark {
-    /// The Lease holder that set this watermark. Nothing reads it, but the plugin of 0.12.0, which is upgraded last, requires it.
-    #[serde(default)]
-    pub holder: String,
     /// The resource version of the `ConfigMap`.
     pub resource_version: String,
     /// At that resource version, the `ConfigMap` has everything that was recorded up to this time.

@@ -386,7 +386,7 @@ mod tests {
             }
             Some(LEASE) => {
                 let annotations = watermark(reads.fetch_add(1, Ordering::Relaxed)).map(|(version, until)| {
-                    json!({WATERMARK_ANNOTATION: json!({"holder": "a", "resourceVersion": version, "until": at(until)}).to_string()})
+                    json!({WATERMARK_ANNOTATION: json!({"resourceVersion": version, "until": at(until)}).to_string()})
                 });
                 let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 15, "renewTime": format!("{:.6}", at(0))});
                 (
