@@ -7,8 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::autoscalers::karpenter;
 pub use crate::autoscalers::karpenter::DO_NOT_DISRUPT;
 
-/// Cluster Autoscaler's annotation. The value `false` asks it not to evict the pod.
+/// Cluster Autoscaler's annotation. The value `false` asks it not to evict the pod, and [`ON_COMPLETION`] to let the pod finish.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+/// A value of [`SAFE_TO_EVICT`], since Cluster Autoscaler 1.36.
+pub const ON_COMPLETION: &str = "on-completion";
 /// The label by which Cluster API treats a pod differently when it drains a machine.
 pub const DRAIN_LABEL: &str = "cluster.x-k8s.io/drain";
 /// The value of [`DRAIN_LABEL`] that asks a drain to wait until the pod has completed.
@@ -48,7 +50,7 @@ impl DoNotEvict {
             None
         } else if is_never_disrupted(pod) {
             lasting(DO_NOT_DISRUPT)
-        } else if annotation.is_some_and(|value| value == "false") {
+        } else if annotation.is_some_and(|value| value == "false" || value == ON_COMPLETION) {
             lasting(SAFE_TO_EVICT)
         } else if label.is_some_and(|value| value == WAIT_COMPLETED) {
             lasting(DRAIN_LABEL)
@@ -101,6 +103,7 @@ mod tests {
             (DO_NOT_DISRUPT, "-1h", None),
             (DO_NOT_DISRUPT, "1d", None),
             (SAFE_TO_EVICT, "false", Some(None)),
+            (SAFE_TO_EVICT, "on-completion", Some(None)),
             (SAFE_TO_EVICT, "true", None),
             (DRAIN_LABEL, WAIT_COMPLETED, None),
         ] {

@@ -3,13 +3,14 @@
 use k8s_openapi::api::core::v1::{ContainerPort, Pod, PodCondition, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::pods::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
+use crate::pods::busy::{DO_NOT_DISRUPT, ON_COMPLETION, SAFE_TO_EVICT};
 use crate::pods::{self, CordonBypass};
 use crate::text::names::truncated;
 
 /// Annotations that tell node autoscalers not to evict a pod, each with the value that says so.
-const DO_NOT_EVICT_ANNOTATIONS: [(&str, &str); 3] = [
+const DO_NOT_EVICT_ANNOTATIONS: [(&str, &str); 4] = [
     (SAFE_TO_EVICT, "false"),
+    (SAFE_TO_EVICT, ON_COMPLETION),
     (DO_NOT_DISRUPT, "true"),
     ("karpenter.sh/do-not-evict", "true"),
 ];
@@ -177,6 +178,10 @@ mod tests {
         let key = DO_NOT_EVICT_ANNOTATIONS[0].0;
         let with = |value: &str| pod(&json!({"metadata": {"annotations": {key: value}}}));
         assert_eq!(do_not_evict_annotations(&with("false")), [format!("{key}=false")]);
+        assert_eq!(
+            do_not_evict_annotations(&with(ON_COMPLETION)),
+            [format!("{key}=on-completion")]
+        );
         assert!(do_not_evict_annotations(&with("true")).is_empty());
     }
 }
