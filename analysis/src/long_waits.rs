@@ -44,9 +44,7 @@ impl PodWaits<'_> {
 pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     let escalation = facts.spec.escalation.as_ref();
     let skips_after = escalation.and_then(|steps| steps.skip_interceptors_after_seconds);
-    if skips_after.is_some_and(|after| seconds(after) < drain_timeout) {
-        return Vec::new();
-    }
+    let skips_in_time = skips_after.is_some_and(|after| seconds(after) < drain_timeout);
     let rules = DrainRules::of(&facts.spec);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let (budgets, index) = (
@@ -59,6 +57,10 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
         let pod = &found.pod;
         if pod_fields::is_terminal(pod) || matches!(rules.treat(&PodProfile::of(pod)), PodTreatment::Stay(_))
         {
+            continue;
+        }
+        // The drain skips the interceptors of every pod that it does not protect.
+        if skips_in_time && rules.protections(&PodProfile::of(pod)).next().is_none() {
             continue;
         }
         let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
 use drydock_drain::budgets;
 use drydock_drain::interceptors::{self, RuleSource};
+use drydock_drain::pods::start::PodStart;
 use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::requests::request_labels::RequestLabels;
 use drydock_drain::requests::temporary_requests::{EvictionAttempt, PodToRequest};
@@ -197,7 +198,7 @@ impl SurgeRules {
             is_controller: true,
         }];
         let declared = interceptors::of_pod(
-            &pod,
+            (&pod, PodStart::Never),
             (&interceptors::Rules::default(), &[]),
             &[],
             None,

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::metadata::annotation;
+use drydock_drain::pods::busy::SAFE_TO_EVICT;
+use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_drain::pods::{self, operators, pod_fields};
 use drydock_drain::surge::{
     self, ArgoRollout, NoSurgeReason, PodChoice, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode,
@@ -108,7 +110,7 @@ pub struct WorkloadSummary {
     pub(crate) deployment: Option<surge::Deployment>,
     pub(crate) stateful_set: Option<surge::StatefulSet>,
     pub(crate) template_labels: Option<BTreeMap<String, String>>,
-    /// The pod template's surge annotation, if it has one.
+    /// The pod template's annotations on surges and on disposable volumes.
     template_annotations: Option<BTreeMap<String, String>>,
     /// Whether it controls another workload, and so [is a coordinator](PodFacts::is_coordinator).
     pub(crate) controls_workload: bool,
@@ -187,7 +189,9 @@ impl WorkloadSummary {
                 .as_ref()
                 .and_then(|metadata| metadata.labels.clone()),
             template_annotations: template.metadata.as_ref().and_then(|metadata| {
-                trim::entries(metadata.annotations.as_ref(), |key| key == SURGE_ANNOTATION)
+                trim::entries(metadata.annotations.as_ref(), |key| {
+                    [SURGE_ANNOTATION, SAFE_TO_EVICT, DISPOSABLE_VOLUMES].contains(&key)
+                })
             }),
             controls_workload: false,
             template_size: template.spec.as_ref().map_or_default(TemplateSize::of),
@@ -201,7 +205,7 @@ impl WorkloadSummary {
         }
     }
 
-    /// The metadata of the pod template, as far as it concerns an opt-in.
+    /// The metadata of the pod template, as far as it concerns an opt-in or disposable volumes.
     pub(crate) fn template_metadata(&self) -> ObjectMeta {
         ObjectMeta {
             annotations: self.template_annotations.clone(),

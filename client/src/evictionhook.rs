@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::evictioninterceptor::DEFAULT_PRIORITY;
-pub use crate::evictioninterceptor::FailurePolicy;
 use crate::metadata::lean;
 use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
@@ -75,6 +74,19 @@ pub struct EvictionHook {
 kubernetes_resource!(EvictionHook, NamespaceResourceScope, "evictionhooks");
 lean!(EvictionHook);
 
+string_enum! {
+    /// What follows a failed action or its timeout.
+    #[non_exhaustive]
+    FailurePolicy {
+        /// The pod stays until the action has succeeded, even beyond a drainer's deadline.
+        Block = "Block",
+        /// The eviction continues.
+        Continue = "Continue",
+        /// The pod stays, and the action is retried with backoff until a drainer's deadline.
+        Retry = "Retry",
+    }
+}
+
 /// The pods of a hook, and what happens before their eviction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -99,8 +111,10 @@ pub struct EvictionHookSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true))]
     pub timeout_seconds: Option<i32>,
-    /// What happens when the action fails or times out. Block keeps the pod and retries the action. Continue lets the
-    /// eviction proceed. The default is Continue for a wait hook, and Block for other hooks.
+    /// What happens when the action fails or times out. Continue lets the eviction proceed. Retry keeps the pod and
+    /// retries the action, until the deadline of a drainer such as a managed upgrade. Block keeps the pod beyond that
+    /// deadline, as a PodDisruptionBudget does, and also delays evictions from a node that is not being drained. The
+    /// default is Continue for a wait hook, and Retry for other hooks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<FailurePolicy>,
     /// Delays the eviction until the pod ends, or until an expression is true. At most one of wait, http and job may be
@@ -126,13 +140,30 @@ impl EvictionHookSpec {
         self.priority.unwrap_or(DEFAULT_PRIORITY)
     }
 
-    /// Whether a failure keeps the pod. A policy that this release does not know does.
+    /// The policy in effect. A hook without an action cannot succeed, so it never has `Block`. A policy that this release
+    /// does not know counts as `Block`.
+    #[must_use]
+    pub fn effective_failure_policy(&self) -> FailurePolicy {
+        match &self.on_failure {
+            Some(FailurePolicy::Continue) => FailurePolicy::Continue,
+            None if self.wait.is_some() => FailurePolicy::Continue,
+            Some(FailurePolicy::Block | FailurePolicy::Other(_)) if self.action_name().is_some() => {
+                FailurePolicy::Block
+            }
+            _ => FailurePolicy::Retry,
+        }
+    }
+
+    /// Whether a failure keeps the pod, as under `Retry` and `Block`.
+    #[must_use]
+    pub fn retries_on_failure(&self) -> bool {
+        self.effective_failure_policy() != FailurePolicy::Continue
+    }
+
+    /// Whether the pod stays until the action has succeeded, even beyond a drainer's deadline.
     #[must_use]
     pub fn blocks_on_failure(&self) -> bool {
-        match &self.on_failure {
-            Some(policy) => *policy != FailurePolicy::Continue,
-            None => self.wait.is_none(),
-        }
+        self.effective_failure_policy() == FailurePolicy::Block
     }
 
     /// The group, with the default of the action; `None` if there is no limit.
@@ -387,17 +418,24 @@ mod tests {
     fn defaults_depend_on_the_action() {
         let defaults = |spec: Value| {
             let spec: EvictionHookSpec = from_value(spec).unwrap();
-            (spec.blocks_on_failure(), spec.effective_group().is_some())
+            (spec.effective_failure_policy(), spec.effective_group().is_some())
         };
-        assert_eq!(defaults(json!({"wait": {}})), (false, false));
-        assert_eq!(defaults(json!({"http": {}})), (true, true));
-        assert_eq!(
-            defaults(json!({"job": {}, "onFailure": "Continue"})),
-            (false, true)
-        );
-        assert_eq!(
-            defaults(json!({"wait": {}, "onFailure": "New", "group": {}})),
-            (true, true)
-        );
+        for (spec, policy, has_group) in [
+            (json!({"wait": {}}), "Continue", false),
+            (json!({"wait": {}, "onFailure": "Retry"}), "Retry", false),
+            (json!({"http": {}}), "Retry", true),
+            (json!({"job": {}}), "Retry", true),
+            (json!({"job": {}, "onFailure": "Continue"}), "Continue", true),
+            (json!({"job": {}, "onFailure": "Block"}), "Block", true),
+            (
+                json!({"wait": {}, "onFailure": "New", "group": {}}),
+                "Block",
+                true,
+            ),
+            (json!({"group": {}}), "Retry", true),
+            (json!({"group": {}, "onFailure": "Block"}), "Retry", true),
+        ] {
+            assert_eq!(defaults(spec.clone()), (policy.into(), has_group), "{spec}");
+        }
     }
 }

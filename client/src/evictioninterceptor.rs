@@ -38,10 +38,10 @@ kubernetes_resource!(EvictionInterceptor, ClusterResourceScope, "evictioninterce
 lean!(EvictionInterceptor);
 
 string_enum! {
-    /// What follows a failed action or its timeout.
+    /// What follows a missed heartbeat deadline.
     #[non_exhaustive]
     FailurePolicy {
-        /// The pod stays, and the action is retried with backoff.
+        /// The pod stays until the interceptor has completed, even beyond a drainer's deadline.
         Block = "Block",
         /// The eviction continues.
         Continue = "Continue",
@@ -91,7 +91,8 @@ pub struct EvictionInterceptorSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_deadline_seconds: Option<i32>,
     /// What happens when the interceptor misses its heartbeat deadline. Continue, the default, skips the interceptor.
-    /// Block keeps the pod until the interceptor returns, or a requester's deadline or ignoreBudgetsAfter has passed.
+    /// Block keeps the pod until the interceptor has completed. Like a PodDisruptionBudget, Block outlasts the deadline of a
+    /// drainer such as a managed upgrade, and also delays evictions from a node that is not being drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<FailurePolicy>,
 }

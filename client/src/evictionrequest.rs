@@ -40,6 +40,9 @@ pub const TAINT_REQUESTER: &str = "taint.drydock";
 /// The annotation of a request that says who asked the eviction bridge last, and until when the request lives: JSON with the
 /// members `by` and `until`.
 pub const EVICTION_BRIDGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/eviction-bridge";
+/// The annotation in which the controller lists the request's interceptors that the deadline of [`EVICTION_BRIDGE_REQUESTER`]
+/// does not skip, because they have `onFailure: Block`. Commas separate the names.
+pub const BLOCKING_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/blocking-interceptors";
 /// The interceptor that evicts DaemonSet pods of a node under maintenance.
 pub const DAEMON_SET_INTERCEPTOR: &str = "daemonset.apps.k8s.io";
 /// The interceptor that starts a replacement before a Deployment's pod is evicted.
@@ -206,6 +209,16 @@ impl EvictionRequestSpec {
             .min()
     }
 
+    /// The earliest deadline among the requesters other than [`EVICTION_BRIDGE_REQUESTER`].
+    #[must_use]
+    pub fn deadline_without_bridge(&self) -> Option<Timestamp> {
+        self.requesters
+            .iter()
+            .filter(|entry| entry.name != EVICTION_BRIDGE_REQUESTER)
+            .filter_map(|entry| Some(entry.deadline.as_ref()?.0))
+            .min()
+    }
+
     /// The earliest time from which a requester bypasses PodDisruptionBudgets.
     #[must_use]
     pub fn ignore_budgets_after(&self) -> Option<Timestamp> {
@@ -343,8 +356,12 @@ impl EvictionRequestStatus {
 
     /// The names of the active interceptor and of those after it, in order.
     pub fn pending_interceptors(&self) -> impl Iterator<Item = &str> {
+        // An interceptor that a deadline has passed over is neither processed nor still to come.
+        let mut names = self.target_interceptors.iter().map(|target| &target.name);
+        let passed = names.position(|name| self.active_interceptors.contains(name));
         let names = self.target_interceptors.iter().map(|target| &target.name);
         names
+            .skip(passed.unwrap_or_default())
             .filter(|name| !self.processed_interceptors.contains(name))
             .map(String::as_str)
     }
@@ -358,6 +375,24 @@ impl EvictionRequest {
         let mut finalizers = self.metadata.finalizers.iter().flatten();
         let continues = !self.is_finished() && finalizers.any(|name| name == INSTIGATORS_FINALIZER);
         (!continues).then_some(deleted.0)
+    }
+
+    /// Whether [`BLOCKING_ANNOTATION`] lists the interceptor.
+    #[must_use]
+    pub fn is_blocking(&self, interceptor: &str) -> bool {
+        let annotations = self.metadata.annotations.as_ref();
+        let names = annotations.and_then(|all| all.get(BLOCKING_ANNOTATION));
+        names.is_some_and(|names| names.split(',').any(|name| name == interceptor))
+    }
+
+    /// When the interceptor will be skipped: the earliest deadline among the requesters that applies to it.
+    #[must_use]
+    pub fn deadline_for(&self, interceptor: &str) -> Option<Timestamp> {
+        if self.is_blocking(interceptor) {
+            self.spec.deadline_without_bridge()
+        } else {
+            self.spec.deadline()
+        }
     }
 
     /// Whether the request is final: the pod is gone, or the request was canceled.

@@ -159,7 +159,7 @@ pub struct NodeMaintenanceSpec {
     /// What happens to running pods that have no controller: Block or Evict. With Block, no eviction starts on a node while
     /// it has such a pod. Unset is like Block, but evicts a pod whose annotation
     /// cluster-autoscaler.kubernetes.io/safe-to-evict is "true". An EvictionHook or an EvictionInterceptor for the pod lifts
-    /// the block if it has onFailure: Block, a podSelector that is not empty, and no when.
+    /// the block once it has succeeded, if it has onFailure: Block, a podSelector that is not empty, and no when.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = PodPolicy::FOR_UNMANAGED_PODS))]
     pub unmanaged_pods: Option<PodPolicy>,
@@ -202,6 +202,12 @@ pub struct NodeMaintenanceSpec {
     /// 45 minutes. With 0, the drain does not wait for busy pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
+    /// The emptyDir volumes that this drain may destroy, as if their pods had declared them disposable. An entry is VOLUME
+    /// or NAMESPACE/VOLUME, in which * matches any text. At most 256 entries, with at most 63 characters in each part.
+    /// Ignored if emptyDirPods is Block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub disposable_volumes: Option<Vec<String>>,
 }
 
 impl NodeMaintenanceSpec {

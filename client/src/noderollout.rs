@@ -62,7 +62,12 @@ pub const MEMBER_UID_ANNOTATION: &str = "noderollout.coordination.k8s.io/member-
 /// copied them. A field that somebody changes on the maintenance stays until that field changes in the template.
 pub const TEMPLATE_ANNOTATION: &str = "noderollout.coordination.k8s.io/template";
 /// The fields of `spec.template` that may change.
-pub const MUTABLE_TEMPLATE_FIELDS: [&str; 3] = ["unmanagedPods", "emptyDirPods", "busyPodTimeoutSeconds"];
+pub const MUTABLE_TEMPLATE_FIELDS: [&str; 4] = [
+    "unmanagedPods",
+    "emptyDirPods",
+    "disposableVolumes",
+    "busyPodTimeoutSeconds",
+];
 /// The taint of members until their action ends, so that evicted pods prefer nodes that are done.
 pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
 /// The effect of [`PENDING_TAINT`].
@@ -105,7 +110,8 @@ pub struct NodeRolloutSpec {
     /// continuous rollout also includes newer nodes. Immutable.
     #[serde(default)]
     pub node_selector: Option<NodeSelector>,
-    /// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods and busyPodTimeoutSeconds may change.
+    /// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods, disposableVolumes and
+    /// busyPodTimeoutSeconds may change.
     /// A change also applies to the nodes that are being drained.
     #[serde(default)]
     pub template: MaintenanceTemplate,
@@ -219,6 +225,11 @@ pub struct MaintenanceTemplate {
     /// count against timeouts.drainSeconds. Defaults to 2700, which is 45 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
+    /// The emptyDir volumes that each drain may destroy, as in a NodeMaintenance: entries of the form VOLUME or
+    /// NAMESPACE/VOLUME, in which * matches any text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub disposable_volumes: Option<Vec<String>>,
 }
 
 /// A weekly period in which nodes may start.

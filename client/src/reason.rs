@@ -104,7 +104,7 @@ reasons! {
         /// The Job of an EvictionHook has no running pod.
         /// Add capacity or quota, or correct the CronJob's template.
         HookJobPending,
-        /// The action of an EvictionHook failed or timed out under `onFailure: Block`, or the expression of a `wait` hook fails before its timeout.
+        /// The action of an EvictionHook failed or timed out under `onFailure: Retry` or `Block`, or the expression of a `wait` hook fails before its timeout.
         /// Read the message and the Job's log. The action is retried; deleting the hook lets the eviction go on.
         HookFailed,
     }

@@ -20,6 +20,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::pods::start::PodStart;
 use crate::pods::{EVERY_POD, is_application_interceptor};
 
 /// What its EvictionInterceptor says about an interceptor that stops sending heartbeats.
@@ -80,17 +81,18 @@ pub enum ProtectionLift {
 }
 
 impl ProtectionLift {
-    /// Judges one interceptor of a pod. `is_named` says whether the pod itself names the interceptor, and `hooks` are those of its
-    /// namespace.
+    /// Judges how one interceptor of a pod is set up. `is_named` says whether the pod itself names the interceptor, and `hooks` are
+    /// those of its namespace.
     pub fn by<'a>(
         name: &str,
         is_named: bool,
+        start: PodStart,
         mut rules: impl Iterator<Item = &'a EvictionInterceptor>,
         mut hooks: impl Iterator<Item = &'a EvictionHook>,
     ) -> Self {
         if let Some(name) = hook_name(name) {
             let hook = hooks.find(|hook| hook.metadata.name.as_deref() == Some(name));
-            return hook.map_or(Self::None, |hook| Self::by_hook(name, hook));
+            return hook.map_or(Self::None, |hook| Self::by_hook(name, hook, start));
         }
         if !is_application_interceptor(name) {
             return Self::None;
@@ -109,14 +111,19 @@ impl ProtectionLift {
         )
     }
 
-    fn by_hook(name: &str, hook: &EvictionHook) -> Self {
+    fn by_hook(name: &str, hook: &EvictionHook, start: PodStart) -> Self {
         let spec = &hook.spec;
+        let (has_action, blocks) = (spec.action_name().is_some(), spec.blocks_on_failure());
         Self::unless(
             &format!("EvictionHook {name}"),
             &[
                 (crate::hooks::fault(hook).is_some(), "is not accepted"),
-                (spec.action_name().is_none(), "has no wait, http or job"),
-                (!spec.blocks_on_failure(), NOT_BLOCKING),
+                (!has_action, "has no wait, http or job"),
+                (has_action && !blocks, NOT_BLOCKING),
+                (
+                    blocks && crate::hooks::without_action(spec, start).is_some(),
+                    "skips a pod that has never started",
+                ),
                 (is_empty(spec.pod_selector.as_ref()), NOT_SELECTIVE),
                 // The expression is evaluated only when the eviction is under way, and may then skip the action.
                 (!spec.when.is_empty(), "has a when"),
@@ -251,7 +258,7 @@ impl<'a> Rules<'a> {
 /// pod, and `hooks` include those of its namespace that select it. `built_in` lists the built-in interceptors that apply although
 /// the pod does not name them.
 pub fn of_pod(
-    pod: &Value,
+    (pod, start): (&Value, PodStart),
     (rules, candidates): (&Rules<'_>, &[usize]),
     hooks: &[&EvictionHook],
     namespace: Option<&Namespace>,
@@ -301,6 +308,7 @@ pub fn of_pod(
         ProtectionLift::by(
             &one.name,
             declarations.names(&one.name),
+            start,
             named.copied(),
             hooks.iter().copied(),
         )

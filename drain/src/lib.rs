@@ -16,6 +16,7 @@
 //! - [`interceptors`]: the order of a pod's interceptors.
 //! - [`surge`]: which pods get a replacement before their eviction, for how long, and the patches that do and undo such a surge.
 //! - [`hooks`]: the rules of EvictionHooks, such as their concurrency limits and the addresses that they may call.
+//! - [`blocking`]: when a hook or an interceptor with `onFailure: Block` lets its pod go.
 //! - [`leaves_last`]: when a workload's last ready pod is evicted after the other pods on its node.
 //!
 //! # Drains by other programs
@@ -43,6 +44,7 @@
 //! - [`text`]: names, times, shell commands and advice in messages.
 
 pub mod autoscalers;
+pub mod blocking;
 pub mod budgets;
 pub mod history;
 pub mod hooks;

@@ -10,6 +10,7 @@
 //! - [`names`]: name syntax, and the names allowed for requesters and interceptors.
 //! - [`interceptors`]: the sources of a pod's interceptors, merged into one order.
 //! - [`selector`]: label, field and node selectors.
+//! - [`wildcard`]: patterns with `*`, as in a drain's [`disposable_volumes`].
 //! - [`rollout`]: the windows, limit, gates and template of a NodeRollout.
 //! - [`expression`]: CEL conditions, compiled and evaluated under limits.
 //! - [`policy_expression`]: CEL of admission policies, as Kubernetes evaluates it.
@@ -22,6 +23,7 @@ pub mod apply;
 pub mod clock;
 pub mod codec;
 mod decode_error;
+pub mod disposable_volumes;
 pub mod duration;
 pub mod excerpt;
 pub mod expression;
@@ -37,3 +39,4 @@ pub mod selector;
 pub mod table;
 pub mod token_bucket;
 pub mod websocket;
+pub mod wildcard;

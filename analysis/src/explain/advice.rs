@@ -126,11 +126,16 @@ impl PodAdviser<'_> {
         if is_healthy && since.is_some_and(|since| self.facts.now.duration_since(since) < LONG_WAIT) {
             return vec![first];
         }
-        self.or_patch_maintenances(
+        let mut advice = self.or_patch_maintenances(
             first,
             text::SKIP_INTERCEPTORS,
             &json!({"escalation": {"skipInterceptorsAfterSeconds": 0}}),
-        )
+        );
+        if !order::protections(self.facts).is_empty() {
+            let give_up = self.declare_volumes().into_iter().chain(self.change_options());
+            advice.splice(1..1, std::iter::once(text_only(text::NOT_SKIPPED)).chain(give_up));
+        }
+        advice
     }
 
     fn or_stop_waiting(&self, first: Advice) -> Vec<Advice> {

@@ -1,12 +1,12 @@
 //! Describes an EvictionHook that keeps failing for a pod, across all the hook's attempts. The `Blocked` condition of the pod's
 //! EvictionRequest is not enough for that, because a new attempt can clear the condition.
 
-use drydock_client::evictionhook::{EvictionHook, hook_name};
+use drydock_client::evictionhook::{EvictionHook, FailurePolicy, hook_name};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, EvictionRequestStatus, InterceptorStatus};
 use drydock_client::reason::Reason;
-use drydock_drain::hooks;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::text::times::{ago, timestamp};
+use drydock_drain::{blocking, hooks};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
@@ -22,10 +22,10 @@ pub struct HookFailure {
     pub pod: String,
     /// When the pod began to wait for the hook.
     pub since: Timestamp,
-    /// When a requester stops waiting for the hook: the earlier of the request's deadline and its `ignoreBudgetsAfter`.
+    /// When a requester stops waiting for the hook.
     end: Option<Timestamp>,
-    /// Whether the hook is known to have `onFailure: Block`.
-    blocks: bool,
+    /// The hook's `onFailure`, if the hook is known.
+    policy: Option<FailurePolicy>,
 }
 
 fn active_hook(status: &EvictionRequestStatus) -> Option<&InterceptorStatus> {
@@ -47,8 +47,7 @@ pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Tim
 }
 
 impl HookFailure {
-    /// The failure of the request's hook. `None` unless the request is blocked with `HookFailed`, or the hook is being retried
-    /// under `onFailure: Block`.
+    /// The failure of the request's hook. `None` unless the request is blocked with `HookFailed`, or the hook is being retried.
     pub fn of(request: &EvictionRequest, all: &[EvictionHook]) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
         let (namespace, pod) = (
@@ -57,7 +56,7 @@ impl HookFailure {
         );
         let report = active_hook(status);
         let hook = report.and_then(|report| hooks::find(all, namespace, &report.name));
-        let blocks = hook.is_some_and(|hook| hook.spec.blocks_on_failure());
+        let policy = hook.map(|hook| hook.spec.effective_failure_policy());
         let is_retried = hook.is_some_and(|hook| {
             let mut slots = hooks::slots(hook).iter();
             slots.any(|slot| slot.uid == pod.uid && hooks::is_retried(&hook.spec, slot))
@@ -70,7 +69,11 @@ impl HookFailure {
             None if is_retried => timestamp(report?.activation_time.as_ref())?,
             None => return None,
         };
-        let ends = [deadlines::deadline(request), request.spec.ignore_budgets_after()];
+        let ends = if policy == Some(FailurePolicy::Block) {
+            [blocking::deadline(request), None]
+        } else {
+            [deadlines::deadline(request), request.spec.ignore_budgets_after()]
+        };
         Some(Self {
             namespace: namespace.clone(),
             hook: report
@@ -79,11 +82,11 @@ impl HookFailure {
             pod: pod.name.clone(),
             since,
             end: ends.into_iter().flatten().min(),
-            blocks,
+            policy,
         })
     }
 
-    /// Sentences that name the hook and say how long the pod has waited. Under `onFailure: Block` they also say whether and when
+    /// Sentences that name the hook and say how long the pod has waited. If the hook retries, they also say whether and when
     /// the wait ends.
     ///
     /// Without `now`, they give the start time instead of a duration, so that the text does not change while the pod waits.
@@ -102,10 +105,14 @@ impl HookFailure {
             Some(now) => format!("for {}", ago(Some(*since), now)),
             None => format!("since {since:.0}"),
         };
-        let limit = match self.end {
-            _ if !self.blocks => String::new(),
-            Some(end) => format!(" The hook has no time limit, but a requester stops waiting at {end:.0}."),
-            None => " The wait has no time limit, because the hook has onFailure: Block.".to_owned(),
+        let limit = match (&self.policy, self.end) {
+            (None | Some(FailurePolicy::Continue), _) => String::new(),
+            (_, Some(end)) => {
+                format!(" The hook has no time limit, but a requester stops waiting at {end:.0}.")
+            }
+            (Some(policy), None) => {
+                format!(" The wait has no time limit, because the hook has onFailure: {policy}.")
+            }
         };
         format!("{hook} has failed for pod {pod}, which has been waiting {wait}.{limit}")
     }

@@ -113,16 +113,15 @@ pub(super) fn interceptor_progress(
                 policies.get(&target.name).copied().unwrap_or_default(),
             );
             let deadline = from.and_then(|from| {
-                // Missed heartbeats do not end a hook, and end an interceptor under `Block` only after an escalation.
-                let missed = from.checked_add(policy.window(window)).ok().filter(|_| !is_hook);
-                let skipped = if policy.blocks {
-                    missed
-                        .zip(request.spec.ignore_budgets_after())
-                        .map(|(one, other)| one.max(other))
-                } else {
-                    missed
-                };
-                deadlines::deadline(request).into_iter().chain(skipped).min()
+                // Missed heartbeats do not end a hook, or an interceptor under `Block`.
+                let missed = from
+                    .checked_add(policy.window(window))
+                    .ok()
+                    .filter(|_| !is_hook && !policy.blocks);
+                deadlines::of_interceptor(request, &target.name)
+                    .into_iter()
+                    .chain(missed)
+                    .min()
             });
             InterceptorProgress {
                 name: target.name.clone(),

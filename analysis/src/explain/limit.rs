@@ -13,6 +13,9 @@ use jiff::Timestamp;
 use super::steps::{Advice, text_only};
 use super::{Explanation, Facts, InterceptorPhase, hooks};
 
+const BLOCKS: &str = "The active step has onFailure: Block, so the pod stays until the step succeeds, even beyond a drainer's \
+    deadline. A spot notice or a shutdown ends that wait, and so does setting onFailure to Continue.";
+
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     limit(facts, explanation).map(|(_, text)| text_only(text))
 }
@@ -32,11 +35,16 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         .blocked
         .as_ref()
         .and_then(|one| Reason::parse(&one.reason));
-    let (deadline, left) = (deadlines::deadline(request), |at| until(at, facts.now));
+    let (deadline, left) = (deadlines::of_interceptor(request, &turn.name), |at| {
+        until(at, facts.now)
+    });
     // A built-in interceptor keeps sending heartbeats until its own timeout. So ignore its heartbeat deadline, unless the blocker
     // is `InterceptorSilent`.
     let is_built_in =
         plain_names::built_in(&turn.name).is_some() && reason != Some(Reason::InterceptorSilent);
+    if deadline.is_none() && request.is_blocking(&turn.name) {
+        return Some((None, BLOCKS.to_owned()));
+    }
     if !is_built_in && !turn.is_hook {
         let next = left(turn.deadline?)?;
         return Some(if turn.deadline == deadline {
@@ -67,10 +75,10 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         deadline
     };
     let own = if turn.is_hook {
-        // Use the hook's expected finish as the end of the wait only if the eviction then continues. Under `onFailure: Block`,
+        // Use the hook's expected finish as the end of the wait only if the eviction then continues. If the hook retries,
         // the pod stays after the timeout. If the pod is still queued for the hook (`HookSlot`), the hook's action may have to
         // run first.
-        let continues = hooks::active(facts).is_some_and(|hook| !hook.spec.blocks_on_failure());
+        let continues = hooks::active(facts).is_some_and(|hook| !hook.spec.retries_on_failure());
         turn.expected_finish
             .filter(|_| continues && reason != Some(Reason::HookSlot))
     } else {

@@ -6,8 +6,8 @@ use drydock_drain::hooks::{ExpressionBudget, wait_hooks};
 use drydock_drain::interceptors::{self, DeclaredInterceptors, ProtectionLift, Rules};
 use drydock_drain::maintenance::agent;
 use drydock_drain::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Protection};
-use drydock_drain::pods::empty_dirs::EmptyDirs;
 use drydock_drain::pods::own_pods::PART_OF;
+use drydock_drain::pods::start::PodStart;
 use drydock_drain::pods::{self, PodProfile, pod_fields};
 use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Pod;
@@ -112,7 +112,7 @@ pub(super) fn unreported_protection(facts: &Facts<'_>) -> Option<(Reason, String
         .iter()
         .filter(|hook| hook.metadata.namespace.as_ref() == namespace);
     let DeclaredInterceptors { lift, .. } = interceptors::of_pod(
-        &json!(pod),
+        (&json!(pod), PodStart::of(pod)),
         (
             &Rules::new(&related.rules),
             &Vec::from_iter(0..related.rules.len()),
@@ -125,7 +125,7 @@ pub(super) fn unreported_protection(facts: &Facts<'_>) -> Option<(Reason, String
         &[],
         &AllowedNames::default(),
     );
-    let message = protection.describe(&maintenance.spec, &EmptyDirs::of(pod).undeclared, &lift);
+    let message = protection.describe(&maintenance.spec, &PodProfile::of(pod), &lift);
     (lift != ProtectionLift::Lifted).then_some((protection.reason(), message))
 }
 

@@ -46,6 +46,8 @@ pub(super) const JOB_WITHOUT_HOOK: &str = "The pod is labeled as the Job of a ho
     runs that Job, so the drain waits for the pod without a timeout. See the pod's log:";
 pub(super) const AWAIT_CANCELLATION: &str =
     "Wait until the interceptor allows the cancellation, or the pod is gone. See the pod's interceptors:";
+pub(super) const NOT_SKIPPED: &str = "Only this pod's hook or interceptor permits the loss of the pod or of its emptyDir data, so the \
+    drain skips no step of this pod unless you first give that up.";
 pub(super) const SKIP_INTERCEPTORS: &str = "Or skip replacements, hooks and other interceptors in the whole drain. \
     All waiting pods are then evicted without that preparation, which risks downtime or lost data. The undo command \
     does not bring those pods back. You need the role drydock-node-admin:";

@@ -69,6 +69,9 @@ pub struct Finding {
     /// The change that might remove the cause. It becomes the remedy only after a second prediction has confirmed that.
     #[serde(skip)]
     pub surge_change: Option<SurgeChange>,
+    /// Whether the cause is a hook or an interceptor with `onFailure: Block`, whose wait a drainer's deadline does not end.
+    #[serde(skip)]
+    pub outlasts_deadline: bool,
 }
 
 impl Severity {
@@ -86,11 +89,19 @@ impl Severity {
             remedy: None,
             doubt: None,
             surge_change: None,
+            outlasts_deadline: false,
         }
     }
 }
 
 impl Finding {
+    pub(crate) fn outlasting_deadline(self, outlasts_deadline: bool) -> Self {
+        Self {
+            outlasts_deadline,
+            ..self
+        }
+    }
+
     /// The text by which similar findings are grouped: the cause, or else the message.
     pub fn summary(&self) -> &str {
         if self.cause.is_empty() {

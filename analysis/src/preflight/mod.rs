@@ -41,7 +41,9 @@ pub use self::input::parsed_pod::ParsedPod;
 pub use self::input::pod_summary::{PackedPod, PodPacker, PodSummary};
 use self::input::scope::{SchedulingOrder, SimulatedDrain};
 pub use self::simulation::blocked::blocked_nodes;
-pub use self::simulation::protected::{ProtectedPod, protected_pods};
+pub use self::simulation::protected::{
+    ProtectedPod, protected_daemon_set_pods, protected_pods, protected_replacements,
+};
 use self::simulation::{nodes, surge_advice, walk};
 pub use crate::checks::Check;
 

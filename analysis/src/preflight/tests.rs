@@ -10,6 +10,7 @@ use crate::workloads::Workloads;
 
 mod advice;
 mod argo;
+mod blocking;
 mod check;
 mod dice;
 mod endpoints;

@@ -10,6 +10,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drydock_client::nodemaintenance::{
     DaemonSetPods, ENTRY_TIMEOUT_SECONDS, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
 };
+use drydock_machinery::disposable_volumes;
+use drydock_machinery::field_error::FieldPath;
 
 use crate::args::duration::seconds;
 use crate::args::plan::read_plan;
@@ -50,6 +52,11 @@ pub struct DrainOptions {
     #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "delete_emptydir_data",
         value_parser = one_of([("evict", PodPolicy::Evict), ("evict-disposable", PodPolicy::EvictDisposable), ("block", PodPolicy::Block)]))]
     emptydir_pods: Option<PodPolicy>,
+    /// The emptyDir volumes that this drain may destroy, as if their pods had declared them disposable. Separate the entries
+    /// by commas. An entry is VOLUME or NAMESPACE/VOLUME, in which * matches any text. Repeating the command replaces the list
+    /// of a running drain, and '' empties it. Ignored under --emptydir-pods=block, the default of a kubectl-compatible drain.
+    #[arg(long, value_name = "VOLUMES", value_delimiter = ',')]
+    disposable_volumes: Option<Vec<String>>,
     /// Let kubectl uncordon end the drain; otherwise Drydock cordons the node again. Only for a drain of one node that
     /// you name.
     #[arg(long, optional_switch())]
@@ -202,6 +209,11 @@ impl DrainOptions {
                 .emptydir_pods
                 .clone()
                 .or(consent(kubectl.delete_emptydir_data)),
+            disposable_volumes: self
+                .disposable_volumes
+                .as_deref()
+                .map(volume_entries)
+                .transpose()?,
             complete_on_uncordon: self.complete_on_uncordon,
             entry_timeout_seconds: self.entry_timeout,
             volume_detach_timeout_seconds: self.volume_detach_timeout,
@@ -245,6 +257,18 @@ impl DrainOptions {
                 .get_or_insert(COMPATIBLE_TTL_SECONDS);
         }
         spec
+    }
+}
+
+/// The entries of `--disposable-volumes`. They are validated here, since `preflight` and a dry run do not ask the server.
+fn volume_entries(given: &[String]) -> Result<Vec<String>, Error> {
+    let entries = given.iter().map(|entry| entry.trim().to_owned());
+    let entries: Vec<_> = entries.filter(|entry| !entry.is_empty()).collect();
+    let errors = disposable_volumes::validate(&entries, &FieldPath::new("--disposable-volumes"));
+    if errors.is_empty() {
+        Ok(entries)
+    } else {
+        Err(Error::Usage(errors.to_string()))
     }
 }
 
@@ -299,6 +323,8 @@ mod tests {
                 "--daemonset-pods Ignore": {"daemonSetPods": "Ignore"},
                 "--unmanaged-pods block": {"unmanagedPods": "Block"},
                 "--emptydir-pods Evict": {"emptyDirPods": "Evict"},
+                "--disposable-volumes a,*-b, --disposable-volumes c/*": {"disposableVolumes": ["a", "*-b", "c/*"]},
+                "--disposable-volumes=": {"disposableVolumes": []},
                 "--emptydir-pods evict-disposable": {"emptyDirPods": "EvictDisposable"},
                 "--complete-on-uncordon": {"completeOnUncordon": true},
                 "--entry-timeout 1m": {"entryTimeoutSeconds": 60},
@@ -346,6 +372,7 @@ mod tests {
             "--unmanaged-pods blok",
             "--unmanaged-pods evict-disposable",
             "--ignore-pdbs-after 999999h",
+            "--disposable-volumes a/b/c",
         ] {
             assert_eq!(spec(flags), None, "{flags}");
         }

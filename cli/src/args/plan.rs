@@ -64,6 +64,7 @@ fn parse_plan(bytes: &[u8]) -> Result<Value, String> {
     for (field, flag) in [
         ("unmanagedPods", "--unmanaged-pods"),
         ("emptyDirPods", "--emptydir-pods"),
+        ("disposableVolumes", "--disposable-volumes"),
         ("daemonSetPods", "--daemonset-pods"),
     ] {
         if at(&format!("/{field}")).is_some() || at(&format!("/spec/{field}")).is_some() {

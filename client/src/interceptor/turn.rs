@@ -80,10 +80,11 @@ impl Turn {
         self.activated_at
     }
 
-    /// When the interceptor will be skipped: the earliest deadline of the requesters.
+    /// When the interceptor will be skipped: the earliest deadline of the requesters. If its EvictionInterceptor has
+    /// `onFailure: Block`, the deadline of another program's drain counts only under a spot notice.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        self.request().spec.deadline()
+        self.request().deadline_for(&self.interceptor())
     }
 
     /// Whether the interceptor had reported on this turn before, as it has after a restart.

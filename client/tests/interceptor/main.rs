@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_client::evictionrequest::{MAX_MESSAGE_BYTES, RESTORED_ANNOTATION};
+use drydock_client::evictionrequest::{
+    BLOCKING_ANNOTATION, EVICTION_BRIDGE_REQUESTER, MAX_MESSAGE_BYTES, RESTORED_ANNOTATION,
+};
 use drydock_client::interceptor::{self, BoxError, End, Feed, Turn};
 use drydock_client::reason::Reason;
 use futures_util::FutureExt;
@@ -166,6 +168,20 @@ async fn reports_are_coalesced_truncated_and_keep_other_conditions() {
     assert_eq!(server.entry("a")["message"], "€".repeat(MAX_MESSAGE_BYTES / 3));
     assert_eq!(server.status("a")["conditions"], other["status"]["conditions"]);
     assert_eq!(server.state().invalid_writes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_interceptor_outlasts_the_deadline_of_the_bridge() {
+    let (server, feed, calls) = started();
+    let (turn, _complete) = calls.next().await.unwrap();
+    let [soon, late] = [60, 3600].map(|seconds| server.now() + Duration::from_secs(seconds));
+    let requesters = json!([{"name": EVICTION_BRIDGE_REQUESTER, "deadline": soon}, {"name": "a.example.com", "deadline": late}]);
+    for (blocking, expected) in [("other".to_owned(), soon), (format!("other,{NAME}"), late)] {
+        let change = json!({"metadata": {"annotations": {BLOCKING_ANNOTATION: blocking}}, "spec": {"requesters": requesters}});
+        feed.observe(&server.change("a", &change));
+        advance(1).await;
+        assert_eq!(turn.deadline(), Some(expected), "{blocking}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

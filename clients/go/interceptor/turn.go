@@ -32,6 +32,9 @@ const (
 	maxMessageBytes    = 32768
 	restoredAnnotation = "evictionrequest.coordination.k8s.io/restored"
 	blockedCondition   = "InterceptorBlocked"
+	// The interceptors that the deadline of bridgeRequester does not skip, separated by commas.
+	blockingAnnotation = "evictionrequest.coordination.k8s.io/blocking-interceptors"
+	bridgeRequester    = "eviction-bridge.drydock"
 )
 
 var word = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{0,62}$`)
@@ -82,9 +85,15 @@ func (t *Turn) Now() time.Time {
 }
 
 // Deadline is when the interceptor will be skipped, by the clock of [Turn.Now]: the earliest deadline of the requesters, if
-// one has any. It can change during the turn.
+// one has any. It can change during the turn. If the EvictionInterceptor has onFailure: Block, the deadline of another
+// program's drain counts only under a spot notice.
 func (t *Turn) Deadline() (deadline time.Time, ok bool) {
-	for _, requester := range t.watched.Load().Spec.Requesters {
+	request := t.watched.Load()
+	blocks := slices.Contains(strings.Split(request.Annotations[blockingAnnotation], ","), t.interceptor.name)
+	for _, requester := range request.Spec.Requesters {
+		if blocks && requester.Name == bridgeRequester {
+			continue
+		}
 		if requester.Deadline != nil && (!ok || requester.Deadline.Time.Before(deadline)) {
 			deadline, ok = requester.Deadline.Time, true
 		}

@@ -191,6 +191,24 @@ func TestTheDeadlineIsTheEarliestThatTheWatchHasShown(t *testing.T) {
 	})
 }
 
+func TestABlockingInterceptorOutlastsTheDeadlineOfTheBridge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		(&server{}).run(func(_ context.Context, turn *Turn) (string, error) {
+			soon, late := metav1.NewTime(turn.Now().Add(time.Minute)), metav1.NewTime(turn.Now().Add(time.Hour))
+			for blocking, want := range map[string]metav1.Time{"other": soon, "other," + turn.interceptor.name: late} {
+				request := turn.Request.DeepCopy()
+				request.Annotations = map[string]string{blockingAnnotation: blocking}
+				request.Spec.Requesters = []v1alpha3.Requester{{Name: bridgeRequester, Deadline: &soon}, {Name: "a.example.com", Deadline: &late}}
+				turn.observe(request)
+				if deadline, ok := turn.Deadline(); !ok || !deadline.Equal(want.Time) {
+					t.Error(blocking, deadline)
+				}
+			}
+			return "", nil
+		})
+	})
+}
+
 func TestEndedSaysWhyTheTurnIsOver(t *testing.T) {
 	now := metav1.Now()
 	for _, test := range []struct {

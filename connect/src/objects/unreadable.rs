@@ -159,7 +159,7 @@ impl Unreadable {
                 "status": {"phase": text("status", "phase").unwrap_or_else(|| "Unknown".to_owned())},
             }),
             "PodDisruptionBudget" => json!({"spec": {"selector": {}, "maxUnavailable": 0}}),
-            "EvictionHook" => json!({"spec": {"podSelector": {}, "onFailure": "Block"}}),
+            "EvictionHook" => json!({"spec": {"podSelector": {}, "onFailure": "Retry"}}),
             _ => json!({}),
         };
         placeholder

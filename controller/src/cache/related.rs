@@ -193,6 +193,7 @@ impl Stores {
             ProtectionLift::by(
                 name,
                 is_named(name),
+                pod.status.start,
                 rule.as_deref().into_iter(),
                 hook.as_deref().into_iter(),
             )

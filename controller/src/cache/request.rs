@@ -9,9 +9,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
 use drydock_client::evictionrequest::{
-    CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
-    EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER, NODE_MAINTENANCE_REQUESTER,
-    PREEMPTION_REQUESTER, RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
+    BLOCKING_ANNOTATION, CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER,
+    EvictionRequest, EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER,
+    NODE_MAINTENANCE_REQUESTER, PREEMPTION_REQUESTER, RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
 };
 use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
 use drydock_drain::requests::preemption::PREEMPTION_ANNOTATION;
@@ -48,7 +48,8 @@ const LASTING_ANNOTATIONS: [&str; 5] = [
 ];
 /// Annotations that controllers read only until a request has finished. The annotations for which `request_labels::is_annotation`
 /// is true are kept until then too.
-const UNTIL_FINISHED_ANNOTATIONS: [&str; 4] = [
+const UNTIL_FINISHED_ANNOTATIONS: [&str; 5] = [
+    BLOCKING_ANNOTATION,
     RESTORED_ANNOTATION,
     EVACUATORS_ANNOTATION,
     NOMINATIONS_ANNOTATION,
@@ -149,7 +150,8 @@ fn trim_metadata(metadata: &mut ObjectMeta, is_finished: bool) {
 /// earliest `ignoreBudgetsAfter`. Returns the names of the dropped requesters.
 fn trim_requesters(spec: &mut EvictionRequestSpec) -> Vec<String> {
     let mut grace_period = spec.grace_period_seconds();
-    let (mut deadline, mut ignore_budgets_after) = (spec.deadline(), spec.ignore_budgets_after());
+    let (mut deadline, mut ignore_budgets_after) =
+        (spec.deadline_without_bridge(), spec.ignore_budgets_after());
     let dropped = keep_first_and(&mut spec.requesters, REQUESTERS_KEPT, |one: &Requester| {
         let is_decisive = [
             OWN_REQUESTERS.contains(&one.name.as_str()),

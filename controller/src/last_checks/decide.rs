@@ -19,10 +19,12 @@
 
 use std::fmt;
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::reason::Reason;
 use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::phrases;
 use drydock_drain::pods::busy::DoNotEvict;
+use drydock_drain::text::plain_names;
 use jiff::{SignedDuration, Timestamp};
 
 /// How often to recheck a blocked pod. Polling is needed because a change of a hook or of another pod does not always trigger
@@ -57,6 +59,10 @@ pub(crate) struct LastCheckFacts {
     pub is_maintenance_over: bool,
     /// Whether the request's only requester is a NodeMaintenance that has come to protect the pod, and has yet to withdraw.
     pub is_protected: bool,
+    /// Like `is_protected`, but only an interceptor that has succeeded lifts the protection.
+    pub is_unsaved: bool,
+    /// The name of a hook or an interceptor with `onFailure: Block` that has yet to succeed for the pod.
+    pub awaited_interceptor: Option<String>,
     /// Whether the pod's deadline has passed, the pod is terminating, or the bridge no longer waits for the pod's interceptors.
     pub is_out_of_time: bool,
     /// Whether the request has reached the time from which it bypasses PDBs.
@@ -97,11 +103,13 @@ impl LastCheckFacts {
             is_catching_up: false,
             is_maintenance_over: self.is_maintenance_over,
             is_protected: self.is_protected,
+            is_unsaved: self.is_unsaved,
+            awaited_interceptor: None,
             is_out_of_time: true,
             ignores_budgets: self.ignores_budgets,
             is_killed_anyway: self.is_killed_anyway,
             unstarted_job_until,
-            resumed_wait: self.resumed_wait,
+            resumed_wait: None,
             new_do_not_evict: self.new_do_not_evict,
             unreplaced_until: self.unreplaced_until,
             unconfirmed_failure: self.unconfirmed_failure,
@@ -120,6 +128,8 @@ pub(crate) struct ResumedWait {
     pub state: String,
     /// Whether the hook has failed.
     pub has_failed: bool,
+    /// Whether the hook has `onFailure: Block`, and so outlasts a drainer's deadline.
+    pub blocks: bool,
 }
 
 /// Why a pod must keep running for now. Displays as whole sentences.
@@ -132,6 +142,8 @@ pub(crate) enum EvictionBlocker {
     MaintenanceOver,
     /// The maintenance no longer allows the loss of the pod or of its emptyDir data.
     Protected,
+    /// This hook or interceptor has `onFailure: Block`, and the request has come to the eviction without its success.
+    MissedInterceptor(String),
     /// A hook's Job is still pending. The eviction could free the capacity that the Job needs, and the Job would then act on
     /// whichever pod has taken over this pod's name or IP address.
     UnstartedJob,
@@ -160,9 +172,18 @@ impl EvictionBlocker {
         )
     }
 
+    /// Whether the cause is a hook or an interceptor with `onFailure: Block`, which a drainer's deadline does not end.
+    pub(crate) const fn outlasts_drainer(&self) -> bool {
+        matches!(
+            self,
+            Self::MissedInterceptor(_) | Self::ResumedWait(ResumedWait { blocks: true, .. })
+        )
+    }
+
     /// The reason for the request's `Blocked` condition, or `None` if this cause does not count as blocked.
-    pub(crate) const fn reason(&self) -> Option<Reason> {
+    pub(crate) fn reason(&self) -> Option<Reason> {
         match self {
+            Self::MissedInterceptor(name) => hook_name(name).map(|_| Reason::HookFailed),
             Self::ResumedWait(ResumedWait { has_failed: true, .. }) => Some(Reason::HookFailed),
             _ => None,
         }
@@ -181,6 +202,12 @@ impl fmt::Display for EvictionBlocker {
             Self::Protected => {
                 f.write_str("The maintenance no longer allows the loss of this pod or of its emptyDir data.")
             }
+            Self::MissedInterceptor(name) => write!(
+                f,
+                "The pod stays, since {} has onFailure: Block and has not succeeded for it. This request cannot run that step \
+                 any more: delete the request, and request the eviction again.",
+                plain_names::interceptor(name)
+            ),
             Self::UnstartedJob => {
                 f.write_str("Waiting for the deletion of a hook's Job that has not started.")
             }
@@ -231,6 +258,7 @@ pub(crate) fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), Evi
         .is_catching_up
         .then_some(EvictionBlocker::CatchingUp)
         .or_else(|| withdrawing_maintenance(evictor, facts))
+        .or_else(|| without_success(evictor, facts))
         .or_else(|| unstarted_job(evictor, facts))
         .or_else(|| changed_since_interceptors(facts))
         .or_else(|| unconfirmed_failure(evictor, facts))
@@ -261,6 +289,24 @@ fn withdrawing_maintenance(evictor: Evictor, facts: &LastCheckFacts) -> Option<E
     over.or(protected).filter(|_| !is_exempt)
 }
 
+/// Keeps a pod for which a hook or an interceptor has to succeed first. No deadline is an exemption here: the facts already leave
+/// out an interceptor that gives way.
+fn without_success(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let missed = facts
+        .awaited_interceptor
+        .clone()
+        .map(EvictionBlocker::MissedInterceptor);
+    match evictor {
+        Evictor::Controller | Evictor::DaemonSet => {
+            missed.or(facts.is_unsaved.then_some(EvictionBlocker::Protected))
+        }
+        // The bridge's caller does not protect the pod's data.
+        Evictor::Bridge => missed,
+        // The hand-over is, or comes before, the step that has to succeed.
+        Evictor::HandOver => None,
+    }
+}
+
 fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     let is_exempt = match evictor {
         Evictor::Controller | Evictor::DaemonSet => false,
@@ -274,10 +320,12 @@ fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlo
 }
 
 /// The blockers that arise after the pod has passed an interceptor: a `wait` hook that applies again, a new do-not-evict
-/// annotation or label, or a lost replacement. They apply to every [`Evictor`], unless `facts.is_out_of_time` is set.
+/// annotation or label, or a lost replacement. They apply to every [`Evictor`]. Once `facts.is_out_of_time` is set, only a
+/// hook with `onFailure: Block` does.
 fn changed_since_interceptors(facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     if facts.is_out_of_time {
-        return None;
+        let resumed = facts.resumed_wait.clone().filter(|wait| wait.blocks);
+        return resumed.map(EvictionBlocker::ResumedWait);
     }
     let unreplaced = facts.unreplaced_until.filter(|until| facts.now < *until);
     let resumed = facts.resumed_wait.clone().map(EvictionBlocker::ResumedWait);

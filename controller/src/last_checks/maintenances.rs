@@ -78,10 +78,16 @@ pub(super) fn is_for_ended_maintenance(
 }
 
 /// Whether only maintenances want the pod evicted, and one of them protects it by now: the pod has lost its annotation, or its hook
-/// was deleted or no longer blocks.
+/// was deleted or no longer blocks. Only an interceptor for which `counts` is true can lift the protection.
 ///
 /// The maintenance then withdraws from the request. But a request that no longer waits for a hook would evict the pod sooner.
-pub(super) fn is_protected(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
+pub(super) fn is_protected(
+    stores: &Stores,
+    request: &EvictionRequest,
+    pod: &Pod,
+    now: Timestamp,
+    counts: impl Fn(&str) -> bool,
+) -> bool {
     let mut profile = profile(pod);
     let can_be_protected = !profile.has_controller || profile.has_empty_dir;
     if !(can_be_protected && request.spec.requesters.len() == 1 && is_for_maintenance(request)) {
@@ -94,8 +100,11 @@ pub(super) fn is_protected(stores: &Stores, request: &EvictionRequest, pod: &Pod
         .status
         .iter()
         .flat_map(|status| &status.target_interceptors);
+    let names = interceptors
+        .map(|one| one.name.as_str())
+        .filter(|name| counts(name));
     // How an interceptor came to apply to the pod was judged before the request, and cannot change what the interceptor saves.
-    let lift = stores.protection_lift(pod, interceptors.map(|one| one.name.as_str()), |_| true);
+    let lift = stores.protection_lift(pod, names, |_| true);
     profile.is_protection_lifted = lift == ProtectionLift::Lifted;
     let rules = plans.iter().map(|(rules, _)| (rules, ()));
     plan::protectors(&profile, rules).next().is_some()
@@ -156,6 +165,7 @@ impl NodeDrainPlans {
 /// The pod as a drain plan sees it. It knows nothing of the scheduling gate, or of the pod's interceptors.
 fn profile(pod: &Pod) -> PodProfile<'_> {
     PodProfile {
+        namespace: pod.namespace(),
         pod_type: pods::pod_type(&pod.metadata).rank().unwrap_or_default(),
         priority: pod.spec.priority.unwrap_or_default(),
         labels: pod.labels(),
@@ -166,7 +176,7 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
         has_controller: surge::controller_of(&pod.metadata).is_some(),
         is_safe_to_evict: is_safe_to_evict(&pod.metadata),
         has_empty_dir: pod.spec.empty_dirs.has_any,
-        has_undeclared_empty_dir: !pod.spec.empty_dirs.undeclared.is_empty(),
+        undeclared_empty_dirs: (*pod.spec.empty_dirs.undeclared).into(),
         is_protection_lifted: false,
         is_of_job: pod.controller_owner().is_some_and(|(kind, _)| kind == "Job"),
         busy: pod.busy(),

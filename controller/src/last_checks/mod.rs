@@ -6,6 +6,7 @@
 //!
 //! | module | finds out |
 //! | --- | --- |
+//! | [`blocking`] | whether a hook or an interceptor with `onFailure: Block` has yet to succeed |
 //! | `rechecks` | whether the pod has taken on new work, or has lost its replacement |
 //! | [`pdb_entries`] | whether the pod's hand-over has already taken a disruption of its PDB |
 //! | `rolling_updates` | whether a rolling update is about to take the disruption that the PDB allows |
@@ -18,6 +19,7 @@
 //! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
 //! webhook.
 
+pub(crate) mod blocking;
 pub(crate) mod called_off;
 pub(crate) mod caller;
 mod decide;
@@ -37,6 +39,7 @@ pub(crate) mod worth_waiting;
 use std::sync::{Arc, OnceLock, Weak};
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::blocking::has_succeeded;
 use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::node_drain::deadlines;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -121,7 +124,10 @@ impl LastChecks {
             now,
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
             is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
-            is_protected: request.is_some_and(|one| is_protected(stores, one, pod, now)),
+            is_protected: request.is_some_and(|one| is_protected(stores, one, pod, now, |_| true)),
+            is_unsaved: request
+                .is_some_and(|one| is_protected(stores, one, pod, now, |name| has_succeeded(one, name))),
+            awaited_interceptor: request.and_then(|one| blocking::awaited(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
                 || request.and_then(deadlines::deadline).is_some_and(|at| at <= now),
             ignores_budgets: request
@@ -138,7 +144,9 @@ impl LastChecks {
             unreplaced_until: None,
             unconfirmed_failure: None,
         };
-        if let Some(request) = request.filter(|_| !facts.is_out_of_time) {
+        if let Some(request) =
+            request.filter(|one| !facts.is_out_of_time || !blocking::gives_way(one, pod, now))
+        {
             self.rechecks.observe(context, request, pod, &mut facts).await;
         }
         if let Some(request) = request {

@@ -49,7 +49,12 @@ impl Rechecks {
         facts: &mut LastCheckFacts,
     ) {
         let (stores, now) = (&context.stores, facts.now);
-        let passed = PassedInterceptors::of(stores, request, pod);
+        let mut passed = PassedInterceptors::of(stores, request, pod);
+        passed
+            .waits
+            .retain(|hook| !facts.is_out_of_time || hook.spec.blocks_on_failure());
+        // The facts have room for one wait, which must be one that outlasts the others.
+        passed.waits.sort_by_key(|hook| !hook.spec.blocks_on_failure());
         for hook in passed.waits {
             let name = interceptor_name(hooks::name(&hook));
             match Box::pin(recheck(self, context, request, pod, hook)).await {
@@ -61,7 +66,7 @@ impl Rechecks {
                 }
             }
         }
-        if passed.has_acted {
+        if passed.has_acted || facts.is_out_of_time {
             return;
         }
         facts.new_do_not_evict =
@@ -203,6 +208,7 @@ async fn recheck(
         hook: name.to_owned(),
         state,
         has_failed,
+        blocks: hook.spec.blocks_on_failure(),
     })
 }
 
@@ -354,10 +360,10 @@ mod tests {
         let names = ["idle", "flush"].map(interceptor_name);
         let entries = names
             .each_ref()
-            .map(|name| json!({"name": name, "activationTime": Timestamp::UNIX_EPOCH, "message": message}));
+            .map(|name| json!({"name": name, "activationTime": Timestamp::UNIX_EPOCH, "completionTime": Timestamp::UNIX_EPOCH, "message": message}));
         let request = typed(json!({
             "metadata": {"name": "uid-1", "namespace": "shop", "uid": "request"},
-            "status": {"targetInterceptors": names.map(|name| json!({"name": name})), "interceptors": entries},
+            "status": {"targetInterceptors": names.each_ref().map(|name| json!({"name": name})), "processedInterceptors": names, "interceptors": entries},
         }));
         let (clients, _) = api_double(|_| (200, json!({"metadata": {"uid": "uid-1"}})));
         let (clock, pod) = (clock_at(5000), Arc::new(pod(&json!({}))));

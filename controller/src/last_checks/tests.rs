@@ -49,12 +49,12 @@ impl Scene {
         }
     }
 
-    /// A setup in which the pod has passed a `wait` hook with this `until` expression and `onFailure: Block`.
+    /// A setup in which the pod has passed a `wait` hook with this `until` expression and `onFailure: Retry`.
     fn after_wait(until: &str) -> Self {
         let scene = Self::behind(Obstacle::None);
         scene.stores.hooks.put(typed(json!({
             "metadata": {"name": "db", "namespace": "shop", "uid": "db"},
-            "spec": {"podSelector": {}, "wait": {"until": until}, "timeoutSeconds": 60, "onFailure": "Block"},
+            "spec": {"podSelector": {}, "wait": {"until": until}, "timeoutSeconds": 60, "onFailure": "Retry"},
         })));
         scene
     }
@@ -166,7 +166,7 @@ async fn a_maintenance_evicts_no_data_once_the_hook_that_saves_it_is_gone_or_may
         let request = typed(
             json!({"spec": {"requesters": requesters}, "status": {"targetInterceptors": [{"name": hook}]}}),
         );
-        let is_protected = super::is_protected(&scene.stores, &request, &pod, at(NOW));
+        let is_protected = super::is_protected(&scene.stores, &request, &pod, at(NOW), |_| true);
         assert_eq!(is_protected, expected, "{on_failure:?} {requesters}");
     }
 }

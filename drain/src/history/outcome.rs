@@ -238,8 +238,10 @@ impl PodOutcome {
             // the interceptors that would delay the eviction.
             names.is_empty() || names.iter().any(|name| completed(name).is_none())
         } else {
-            let mut pending = status.pending_interceptors();
-            pending.any(|name| deadlines::delays_eviction(name) && completed(name).is_none())
+            let is_processed = |name: &str| status.processed_interceptors.iter().any(|one| one == name);
+            names
+                .iter()
+                .any(|name| !is_processed(name) && completed(name).is_none())
         };
         let surged = completed(DEPLOYMENT_INTERCEPTOR);
         let surge = surged.map(|report| match surge {

@@ -24,6 +24,7 @@ pub use self::expression_budget::ExpressionBudget;
 pub use self::ranking::{EvictionRank, EvictionRanking, REQUEST_ARRIVAL_WAIT};
 pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_without_limit};
 use crate::phrases::{self, InterceptorOutcome};
+use crate::pods::start::PodStart;
 use crate::text::{shell, times};
 
 /// At most this many pods with a slot are named in a sentence.
@@ -54,10 +55,10 @@ pub fn slots(hook: &EvictionHook) -> &[Slot] {
     hook.status.as_ref().map_or(&[], |status| &status.slots)
 }
 
-/// Whether the hook has `onFailure: Block` and is retrying its action for the slot's pod, normally because the action has failed.
+/// Whether the hook is retrying its action for the slot's pod, normally because the action has failed.
 /// The pod keeps its slot meanwhile.
 pub fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
-    spec.blocks_on_failure()
+    spec.retries_on_failure()
         && (slot.phase == Phase::Failed || slot.attempt > Some(1))
         && !matches!(slot.phase, Phase::Evicting | Phase::Replacing)
 }
@@ -101,7 +102,9 @@ pub fn describe(hook: &EvictionHook) -> String {
                 .unwrap_or_default(),
         );
         let failure = if spec.blocks_on_failure() {
-            "blocks the eviction"
+            "blocks the eviction, even beyond a drainer's deadline"
+        } else if spec.retries_on_failure() {
+            "delays the eviction until a retry succeeds or a deadline passes"
         } else {
             "lets the eviction continue"
         };
@@ -141,13 +144,14 @@ pub fn describe_slot_holders(hook: &EvictionHook) -> Option<String> {
 
 /// The hook's status message if the hook has nothing to run for the pod; otherwise `None`.
 ///
-/// That is so if the hook has no action, or if its action is an HTTP call or a Job and the pod is Pending. This function does not
-/// evaluate `spec.when`.
-pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<String> {
+/// That is so if the hook has no action, or if its action is an HTTP call or a Job and the pod is Pending. Under `onFailure: Block`
+/// the pod must never have run, since it may have data to save otherwise. This function does not evaluate `spec.when`.
+pub fn without_action(spec: &EvictionHookSpec, start: PodStart) -> Option<String> {
     if spec.action_name().is_none() {
         return Some("The pod has a slot of the group.".to_owned());
     }
-    (spec.wait.is_none() && is_pending)
+    let is_unstarted = start == PodStart::Never || (start == PodStart::Again && !spec.blocks_on_failure());
+    (spec.wait.is_none() && is_unstarted)
         .then(|| InterceptorOutcome::Skipped.message("the pod has not started"))
 }
 

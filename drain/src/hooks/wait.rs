@@ -18,7 +18,7 @@ pub enum WaitState {
     Waiting(String),
     /// The hook keeps waiting, although the evaluation of an expression has failed.
     Faulty(String),
-    /// The wait has failed or timed out, and `onFailure: Block` blocks the eviction.
+    /// The wait has failed or timed out, and `onFailure` keeps the pod.
     Blocked(String),
     /// The wait has failed or timed out, and the eviction continues.
     GivenUp(String),
@@ -65,16 +65,16 @@ pub fn timeout(spec: &EvictionHookSpec) -> SignedDuration {
 /// The hook's final message, if the eviction continues despite this failure. `None` if the failure blocks the eviction.
 pub fn message_if_continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) -> Option<String> {
     let words = InterceptorOutcome::Continuing.message_prefix();
-    if !spec.blocks_on_failure() {
+    if !spec.retries_on_failure() {
         return Some(format!("{words}, since onFailure is Continue. {failure}"));
     }
-    is_escalated.then(|| format!("{words} after an escalation. {failure}"))
+    (is_escalated && !spec.blocks_on_failure()).then(|| format!("{words} after an escalation. {failure}"))
 }
 
 /// Whether a pod waits without a time limit for a slot, that is, for `group.maxUnavailable` to allow its disruption.
 ///
-/// A hook with an HTTP call or a Job has an implicit group if it sets none, and its `onFailure` defaults to `Block`. So if the
+/// A hook with an HTTP call or a Job has an implicit group if it sets none, and its `onFailure` defaults to `Retry`. So if the
 /// hook sets `onFailure: Continue`, its author wants evictions to proceed, and the implicit group must not block a pod forever.
 pub fn waits_for_slot_without_limit(spec: &EvictionHookSpec) -> bool {
-    spec.group.is_some() || spec.blocks_on_failure()
+    spec.group.is_some() || spec.retries_on_failure()
 }

@@ -8,7 +8,7 @@ use super::*;
 fn declared(pod: &Value, rules: &[EvictionInterceptor], built_in: &[RuleSource<'_>]) -> DeclaredInterceptors {
     let all: Vec<_> = (0..rules.len()).collect();
     of_pod(
-        pod,
+        (pod, PodStart::Started),
         (&Rules::new(rules), &all),
         &[],
         None,

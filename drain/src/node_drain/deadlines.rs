@@ -111,6 +111,15 @@ pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
     ])
 }
 
+/// When this interceptor stops delaying the eviction: at [`deadline`], unless the request lists the interceptor as blocking.
+pub fn of_interceptor(request: &EvictionRequest, interceptor: &str) -> Option<Timestamp> {
+    if request.is_blocking(interceptor) {
+        request.spec.deadline_without_bridge()
+    } else {
+        deadline(request)
+    }
+}
+
 /// The time by which the pod's surge should end; never later than [`deadline`]. The controller may end the surge earlier, to
 /// leave time for the pod's hooks. The surge can also last longer, for example while a PDB rejects the eviction.
 pub fn surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {

@@ -127,6 +127,27 @@ pub fn is_resumed_wait(message: &str, hook: &str) -> bool {
     message.starts_with(&resumed_wait(hook, ""))
 }
 
+const CALL: &str = "POST ";
+const JOB: &str = "Job ";
+
+/// The last message of a hook whose call to this path has succeeded.
+pub fn call_success(path: &str) -> String {
+    format!("{CALL}{path} succeeded.")
+}
+
+/// The last message of a hook whose Job has succeeded.
+pub fn job_success(job: &str) -> String {
+    format!("{JOB}{job} succeeded.")
+}
+
+/// Whether a hook that has completed with this message has succeeded. Only the first words count, since a long path is cut off.
+/// After a failure, a hook completes only with [`InterceptorOutcome::Continuing`].
+pub(crate) fn is_hook_success(message: &str) -> bool {
+    [CALL, JOB, InterceptorOutcome::WaitIsOver.message_prefix()]
+        .iter()
+        .any(|start| message.starts_with(start))
+}
+
 /// The message of a hook's slot whose Job has run and failed.
 pub(crate) fn job_failure(job: &str, cause: &str) -> String {
     format!("Job {job} failed: {cause}")

@@ -20,7 +20,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::pods::PodProfile;
 pub use crate::pods::busy::DRAIN_LABEL;
 pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
-pub use protection::{OptionsOwner, Protection};
+pub use protection::{OptionsOwner, Protection, undeclared_volumes};
 
 /// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +145,7 @@ impl DrainRules {
             daemon_set_pods: spec.daemon_set_pods.clone(),
             unmanaged_pods: spec.unmanaged_pods.clone(),
             empty_dir_pods: spec.empty_dir_pods.clone(),
+            disposable_volumes: spec.disposable_volumes.clone(),
             escalation: spec.escalation.clone(),
             load_balancers: spec.load_balancers.clone(),
             ..*spec
@@ -399,6 +400,23 @@ pub fn protectors<'a, T>(
             PodTreatment::Stay(Exemption::EmptyDir) => Some((drain, Protection::EmptyDir)),
             PodTreatment::Evict(_) | PodTreatment::Stay(_) => None,
         })
+}
+
+/// Whether one of the node's drains would protect the pod without its hook or interceptor. The drains then skip none of the pod's
+/// interceptors, since that would destroy what the interceptor is to save.
+pub fn depends_on_interceptor<'a>(
+    pod: &PodProfile<'_>,
+    drains: impl Iterator<Item = &'a DrainRules> + Clone,
+) -> bool {
+    pod.is_protection_lifted && {
+        let unsaved = PodProfile {
+            is_protection_lifted: false,
+            ..pod.clone()
+        };
+        protectors(&unsaved, drains.map(|rules| (rules, ())))
+            .next()
+            .is_some()
+    }
 }
 
 /// How the drains of a node wait for a busy pod or a hook's Job to finish. `drains` has each drain's rules and start time. The

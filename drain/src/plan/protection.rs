@@ -2,6 +2,7 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodPolicy};
 use drydock_client::reason::Reason;
+use drydock_machinery::disposable_volumes;
 use drydock_machinery::excerpt::cut;
 
 use crate::interceptors::ProtectionLift;
@@ -27,6 +28,17 @@ pub enum OptionsOwner<'a> {
     Maintenance(&'a str),
     /// The template of this NodeRollout. Its maintenances come and go.
     Rollout(&'a str),
+}
+
+/// The pod's emptyDir volumes that neither the pod nor the drain's `disposableVolumes` declares disposable.
+pub fn undeclared_volumes<'a>(
+    spec: &'a NodeMaintenanceSpec,
+    pod: &'a PodProfile<'_>,
+) -> impl Iterator<Item = &'a str> {
+    let entries = spec.disposable_volumes.as_deref();
+    let entries = entries.filter(|_| spec.empty_dir_pods != Some(PodPolicy::Block));
+    let names = pod.undeclared_empty_dirs.iter().map(String::as_str);
+    names.filter(move |name| !disposable_volumes::lists(entries.unwrap_or_default(), pod.namespace, name))
 }
 
 impl Protection {
@@ -74,15 +86,16 @@ impl Protection {
     pub fn covers(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>) -> bool {
         let (applies, is_declared) = match self {
             Self::Unmanaged => (!pod.has_controller, pod.is_safe_to_evict),
-            Self::EmptyDir => (pod.has_empty_dir, !pod.has_undeclared_empty_dir),
+            Self::EmptyDir => (pod.has_empty_dir, undeclared_volumes(spec, pod).next().is_none()),
         };
         let is_allowed =
             self.policy(spec) == Some(&PodPolicy::Evict) || (is_declared && self.heeds_annotations(spec));
         applies && !is_allowed
     }
 
-    /// What a protected pod would lose, and what its owner can do. `volumes` are the pod's undeclared emptyDir volumes.
-    pub fn describe(self, spec: &NodeMaintenanceSpec, volumes: &[String], lift: &ProtectionLift) -> String {
+    /// What a protected pod would lose, and what its owner can do.
+    pub fn describe(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>, lift: &ProtectionLift) -> String {
+        let volumes = Vec::from_iter(undeclared_volumes(spec, pod));
         let names = volumes.join(", ");
         let names = cut(&names, MAX_VOLUME_NAMES_BYTES);
         let loss = match self {

@@ -69,6 +69,12 @@ pub fn likely_content(pod: &Pod) -> Option<VolumeContent> {
     Some(unlisted(pod).into_values().max().unwrap_or(VolumeContent::Cache))
 }
 
+/// The pod's undeclared emptyDir volumes that look like caches. Use the guess only to propose a declaration.
+pub fn likely_caches(pod: &Pod) -> impl Iterator<Item = &str> {
+    let volumes = unlisted(pod).into_iter();
+    volumes.filter_map(|(name, content)| (content == VolumeContent::Cache).then_some(name))
+}
+
 /// The value of [`DISPOSABLE_VOLUMES`] that keeps the pod's present entries, and adds its undeclared volumes.
 pub fn complete_declaration(pod: &Pod) -> String {
     let undeclared = EmptyDirs::of(pod).undeclared;

@@ -24,8 +24,10 @@ pub mod pod_fields;
 pub mod returned_pods;
 pub mod scheduling_gate;
 pub mod services;
+pub mod start;
 pub mod work;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -69,9 +71,10 @@ pub static EVERY_POD: LabelSelector = LabelSelector {
 pub static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
 /// The properties of a pod that a NodeMaintenance's [drain rules](crate::plan::DrainRules) read.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodProfile<'a> {
+    pub namespace: &'a str,
     /// The position of the pod's [`PodType`] in the order in which types are drained.
     pub pod_type: usize,
     pub priority: i32,
@@ -90,8 +93,8 @@ pub struct PodProfile<'a> {
     pub is_safe_to_evict: bool,
     /// Whether the pod has an emptyDir volume.
     pub has_empty_dir: bool,
-    /// Whether one of those volumes is [not disposable](EmptyDirs::of).
-    pub has_undeclared_empty_dir: bool,
+    /// The names of those volumes that the pod does [not declare disposable](EmptyDirs::of).
+    pub undeclared_empty_dirs: Cow<'a, [String]>,
     /// Whether the pod has an interceptor that [lifts its protection](crate::interceptors::ProtectionLift).
     pub is_protection_lifted: bool,
     /// Whether a Job controls the pod.
@@ -113,6 +116,7 @@ impl<'a> PodProfile<'a> {
             .unwrap_or_default();
         let empty_dirs = EmptyDirs::of(pod);
         Self {
+            namespace: pod_fields::namespace(pod),
             pod_type: pod_type(metadata).rank().unwrap_or_default(),
             priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
             labels: metadata.labels.as_ref().unwrap_or(&NO_LABELS),
@@ -127,7 +131,7 @@ impl<'a> PodProfile<'a> {
                     .any(|all| all.contains_key(DETACHED_KEY)),
             is_safe_to_evict: is_safe_to_evict(metadata),
             has_empty_dir: empty_dirs.has_any,
-            has_undeclared_empty_dir: !empty_dirs.undeclared.is_empty(),
+            undeclared_empty_dirs: empty_dirs.undeclared.into_vec().into(),
             is_protection_lifted: false,
             is_of_job: controller(metadata).is_some_and(|owner| owner.kind == "Job"),
             busy: busy(pod),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::str::FromStr;
 
+use drydock_machinery::wildcard::{ANY, matches};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::metadata::annotation;
@@ -13,7 +14,6 @@ use crate::text::names::truncated;
 pub const WORKLOADS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-workloads";
 /// The size limit of a list, with its commas. Linux limits an argument to 128 KiB, and Kubernetes the Lease's annotations to 256.
 const MAX_BYTES: usize = 100_000;
-const ANY: &str = "*";
 
 /// Why a list is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -43,20 +43,6 @@ fn parts(entry: &str) -> Option<(&str, &str)> {
     entry
         .split_once('/')
         .filter(|(namespace, name)| is_made_of(namespace, "*-") && is_made_of(name, "*-."))
-}
-
-fn matches(pattern: &str, text: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once(ANY) else {
-        return pattern == text;
-    };
-    let (middle, last) = rest.rsplit_once(ANY).unwrap_or(("", rest));
-    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
-    inner.is_some_and(|inner| {
-        let mut pieces = middle.split(ANY);
-        pieces
-            .try_fold(inner, |left, piece| Some(left.split_once(piece)?.1))
-            .is_some()
-    })
 }
 
 impl WorkloadList {

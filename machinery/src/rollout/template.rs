@@ -37,6 +37,7 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
         grace_period_seconds,
         escalation,
         busy_pod_timeout_seconds,
+        disposable_volumes,
     } = template.clone();
     NodeMaintenanceSpec {
         node_selector: Some(selector_of(node)),
@@ -53,6 +54,7 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
         grace_period_seconds,
         escalation,
         busy_pod_timeout_seconds,
+        disposable_volumes,
         ..NodeMaintenanceSpec::default()
     }
 }
@@ -80,6 +82,7 @@ pub fn immutable_options(template: &MaintenanceTemplate) -> MaintenanceTemplate 
         unmanaged_pods: None,
         empty_dir_pods: None,
         busy_pod_timeout_seconds: None,
+        disposable_volumes: None,
         ..template.clone()
     }
 }
@@ -116,7 +119,7 @@ mod tests {
     fn every_option_reaches_the_child() {
         let template = json!({"drainPlan": [{"podType": "Default", "podPriority": 1}], "reason": "kernel",
             "podSelector": {"matchLabels": {"a": "b"}}, "daemonSetPods": "Drain", "unmanagedPods": "Block",
-            "emptyDirPods": "Evict", "completeOnUncordon": true, "entryTimeoutSeconds": 0,
+            "emptyDirPods": "Evict", "disposableVolumes": ["tmp"], "completeOnUncordon": true, "entryTimeoutSeconds": 0,
             "volumeDetachTimeoutSeconds": 1, "gracePeriodSeconds": 2,
             "escalation": {"ignoreBudgetsAfterSeconds": 3}});
         let child = child(&template);

@@ -9,7 +9,7 @@ use super::tally::Tally;
 pub(crate) type Excuse = Option<&'static str>;
 
 /// The first of these excuses that holds.
-pub(super) fn first_of<const N: usize>(excuses: [(bool, &'static str); N]) -> Excuse {
+pub(crate) fn first_of<const N: usize>(excuses: [(bool, &'static str); N]) -> Excuse {
     excuses
         .into_iter()
         .find_map(|(holds, excuse)| holds.then_some(excuse))

@@ -225,7 +225,7 @@ pub(crate) fn plain_hook(name: &str, outcome: Outcome) -> Hook {
         ends_readiness: false,
         delay: Duration::ZERO,
         is_for_leader: false,
-        blocks: true,
+        retries: true,
         is_patient: true,
     }
 }

@@ -93,7 +93,7 @@ fn cause(
         _ if is_budget && is_held_by_budget(state, app, pod) => Some(Rest::Foreseeable),
         ("HookSlot", Some(_)) if lacks_replacement => Some(Rest::Foreseeable),
         ("HookSlot" | "Budget", Some(_)) => None,
-        ("HookFailed", Some(hook)) if hook.blocks && hook.never_succeeds() => Some(Rest::Unforeseeable),
+        ("HookFailed", Some(hook)) if hook.retries && hook.never_succeeds() => Some(Rest::Unforeseeable),
         ("HookJobPending", Some(hook)) if hook.is_patient && job_has_no_room(trial, state, hook, pod) => {
             Some(Rest::Unforeseeable)
         }

@@ -172,8 +172,8 @@ pub(crate) struct Hook {
     /// How long a wait takes, or how long after a call the pod fails its probe.
     pub(crate) delay: Duration,
     pub(crate) is_for_leader: bool,
-    /// Whether `onFailure` is `Block`.
-    pub(crate) blocks: bool,
+    /// Whether `onFailure` is `Retry`.
+    pub(crate) retries: bool,
     /// Whether its timeout is longer than the scene. Otherwise it is a few seconds, and a slow machine changes no result.
     pub(crate) is_patient: bool,
 }
@@ -501,8 +501,8 @@ impl Hook {
             leader_is_last: random.bool(),
             is_by_zone: one_in(random, 4),
         };
-        let blocks = !one_in(random, 3);
-        let may_time_out = outcome == Hangs || !blocks;
+        let retries = !one_in(random, 3);
+        let may_time_out = outcome == Hangs || !retries;
         Self {
             name,
             action,
@@ -515,7 +515,7 @@ impl Hook {
             ends_readiness: !one_in(random, 3) && matches!(action, Action::Http | Action::Job),
             delay: Duration::ZERO,
             is_for_leader: one_in(random, 6) && action != Action::None,
-            blocks,
+            retries,
             is_patient: random.bool() || !may_time_out,
         }
     }

@@ -118,7 +118,7 @@ fn hook_of(app: &App, hook: &Hook) -> Value {
             "topologyKey": group.is_by_zone.then_some("zone"),
         })
     });
-    let on_failure = if hook.blocks { "Block" } else { "Continue" };
+    let on_failure = if hook.retries { "Retry" } else { "Continue" };
     object("EvictionHook", &hook.name).spec(action).spec(json!({
         "podSelector": {"matchLabels": {"app": app.name}},
         "priority": (hook.priority != DEFAULT_PRIORITY).then_some(hook.priority),

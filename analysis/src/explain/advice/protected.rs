@@ -21,7 +21,7 @@ impl PodAdviser<'_> {
     }
 
     /// The advice to declare the pod's emptyDir volumes disposable, if that would end its protection in every drain of its node.
-    fn declare_volumes(&self) -> Option<Advice> {
+    pub(super) fn declare_volumes(&self) -> Option<Advice> {
         let (pod, protections) = (self.facts.pod?, order::protections(self.facts));
         let would_end = |(maintenance, protection): &(&NodeMaintenance, Protection)| {
             *protection == Protection::EmptyDir && protection.heeds_annotations(&maintenance.spec)

@@ -134,14 +134,17 @@ impl FindingComparison<'_> {
     }
 
     /// Corrects the findings for the upgrade's deadline. To meet the deadline, the bridge stops delaying evictions. So a pod
-    /// whose surge or hook takes longer may have the same outcome as without Drydock.
+    /// whose surge or hook takes longer may have the same outcome as without Drydock. Under `onFailure: Block`, the upgrade fails
+    /// instead.
     fn end_waits(&mut self, deadline: SignedDuration, mut surges: HashMap<*const Pod, LateSurge>) {
         let replaced = self.pods_with(|judged| judged.finding.check == Check::Surged);
         surges.retain(|pod, _| replaced.contains(pod));
         let is_late = |judged: &FindingOutcome<'_>| {
             let check = judged.finding.check;
             (check == Check::Surged && surges.contains_key(&id(judged.pod)))
-                || (check.is_about_interceptors() && judged.outcome <= UpgradeOutcome::MayBlock)
+                || (check.is_about_interceptors()
+                    && !judged.finding.outlasts_deadline
+                    && judged.outcome <= UpgradeOutcome::MayBlock)
         };
         let (late, limit) = (
             self.pods_with(is_late),
@@ -156,6 +159,20 @@ impl FindingComparison<'_> {
                 "the upgrade's deadline of {limit} ends the wait for the pod"
             ));
             *judged = FindingOutcome::new(judged.pod, finding, UpgradeOutcome::Unharmed);
+        }
+        for judged in &mut self.with_drydock {
+            let finding = &judged.finding;
+            // Of the notes on hooks, only that on a `wait` hook is a warning.
+            if finding.check == Check::Hook && finding.severity == Warns && finding.outlasts_deadline {
+                let cause = format!(
+                    "a hook with onFailure: Block may wait for the pod beyond the upgrade's deadline of {limit}"
+                );
+                *judged = FindingOutcome::new(
+                    judged.pod,
+                    finding.clone().because(cause),
+                    UpgradeOutcome::MayBlock,
+                );
+            }
         }
         for judged in &self.without_drydock {
             if late.contains(&id(judged.pod)) && judged.outcome != UpgradeOutcome::Unharmed {

@@ -3,18 +3,20 @@
 //! A hook's *group* limits how many of its pods are unavailable at once: each pod needs a *slot* before it is evicted. An
 //! *escalation* is a step of the NodeMaintenance's `spec.escalation` that skips interceptors or ignores PDBs after some time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, EvictionHookSpec, PROTECTED};
-use drydock_drain::hooks::{self, EvictionRanking, ExpressionBudget, HookEvaluation, WaitState, target};
+use drydock_drain::hooks::{self, EvictionRanking, ExpressionBudget, HookEvaluation, target};
+use drydock_drain::pods::PodProfile;
 use drydock_drain::pods::busy::can_finish;
-use drydock_drain::pods::{PodProfile, pod_fields};
+use drydock_drain::pods::start::PodStart;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::groups::{HookGroupPods, NoSlot, Owners, SimulatedGroup};
+use super::interception::InterceptorIndex;
 use crate::checks::Check;
 use crate::preflight::capacity::ClusterCapacity;
 use crate::preflight::finding::Finding;
@@ -72,8 +74,7 @@ impl<'a> IndexedHook<'a> {
     /// apply.
     fn evaluate(&self, found: &ParsedPod, expression_budget: &ExpressionBudget) -> HookEvaluation {
         let spec = &self.hook.spec;
-        let is_pending = pod_fields::phase(&found.pod) == "Pending";
-        if hooks::without_action(spec, is_pending).is_some() {
+        if hooks::without_action(spec, PodStart::of(&found.pod)).is_some() {
             return HookEvaluation::NotApplicable;
         }
         let evaluation = expression_budget.spend(self.hook, |conditions| {
@@ -223,14 +224,12 @@ impl<'a> HookIndex<'a> {
 pub(crate) struct SimulatedHooks<'a> {
     all: &'a HookIndex<'a>,
     /// Whether the drain runs no hook.
-    is_skipped: bool,
+    is_plain: bool,
     /// By the namespace and name of the hook, the groups that have a pod in the drain.
     groups: BTreeMap<(&'a str, &'a str), SimulatedGroup<'a>>,
-    /// The severity of a finding that blocks an eviction: `Warns` if an escalation will end the block, otherwise `Blocks`.
-    blocking: Severity,
-    /// After how many seconds the drain skips interceptors. That ends a hook's waits, unless the pod is a static pod.
-    skip_after: Option<i32>,
-    /// After how many seconds the drain ignores PDBs. That ends the wait for a slot or a retry, but not a hook's running action.
+    /// The pods whose interceptors the drain skips, each with after how many seconds.
+    skipped: HashMap<*const Pod, i32>,
+    /// After how many seconds the drain ignores PDBs. That ends the wait for a slot, and retries under `onFailure: Retry`.
     ignore_budgets_after: Option<i32>,
     now: Timestamp,
 }
@@ -239,16 +238,21 @@ impl<'a> SimulatedHooks<'a> {
     pub(crate) fn new(
         all: &'a HookIndex<'a>,
         capacity: &'a ClusterCapacity<'a>,
+        interceptors: &InterceptorIndex<'_>,
         drain: &'a SimulatedDrain<'a>,
         now: Timestamp,
     ) -> Self {
         let escalation = drain.escalation();
+        let skipped = drain.pods.iter().filter_map(|found| {
+            escalation.skip_interceptors_after_seconds?;
+            let seconds = drain.skips_after(&found.pod, &interceptors.of(found))?;
+            Some((std::ptr::from_ref(&found.pod), seconds))
+        });
         let mut hooks = Self {
             all,
-            is_skipped: drain.is_plain || escalation.skip_interceptors_after_seconds == Some(0),
+            is_plain: drain.is_plain,
             groups: BTreeMap::new(),
-            blocking: if drain.escalates() { Warns } else { Blocks },
-            skip_after: escalation.skip_interceptors_after_seconds,
+            skipped: skipped.collect(),
             ignore_budgets_after: escalation.ignore_budgets_after_seconds,
             now,
         };
@@ -264,8 +268,32 @@ impl<'a> SimulatedHooks<'a> {
         hooks
     }
 
+    fn skip_after(&self, pod: &Pod) -> Option<i32> {
+        self.skipped.get(&std::ptr::from_ref(pod)).copied()
+    }
+
+    /// Whether an escalation ends the pod's wait for a slot.
+    fn is_escalated(&self, pod: &Pod) -> bool {
+        self.skip_after(pod).is_some() || self.ignore_budgets_after.is_some()
+    }
+
+    /// Whether the pod stays for as long as this hook fails.
+    fn keeps(&self, spec: &EvictionHookSpec, pod: &Pod) -> bool {
+        let is_escalated = self.ignore_budgets_after.is_some();
+        self.skip_after(pod).is_none() && hooks::message_if_continuing(spec, is_escalated, "").is_none()
+    }
+
+    /// The severity of a hook's failure for the pod.
+    fn severity(&self, spec: &EvictionHookSpec, pod: &Pod, is_certain: bool) -> Severity {
+        if is_certain && self.keeps(spec, pod) {
+            Blocks
+        } else {
+            Warns
+        }
+    }
+
     fn of(&self, pod: &Pod) -> Vec<&'a IndexedHook<'a>> {
-        if self.is_skipped {
+        if self.is_plain || self.skip_after(pod) == Some(0) {
             return Vec::new();
         }
         let positions = self.all.index.candidates(&pod.metadata).into_iter();
@@ -290,7 +318,7 @@ impl<'a> SimulatedHooks<'a> {
     /// The limits on unavailable pods of this pod's hooks, each with the hook's name. Empty if the drain has an escalation, which
     /// ends every limit.
     pub(crate) fn limits(&self, pod: &Pod) -> Vec<(usize, &'a str)> {
-        if self.skip_after.is_some() || self.ignore_budgets_after.is_some() {
+        if self.is_escalated(pod) {
             return Vec::new();
         }
         let limits = self.of(pod).into_iter().filter_map(|indexed| {
@@ -303,34 +331,28 @@ impl<'a> SimulatedHooks<'a> {
     /// Whether a hook may block the eviction indefinitely, because the pod is broken (see `broken_pod`), or because a CEL
     /// expression of a `wait` hook fails.
     pub(crate) fn may_stay_for_hook(&self, found: &ParsedPod) -> bool {
-        let is_escalated = self.skip_after.is_some() || self.ignore_budgets_after.is_some();
         self.of(&found.pod).into_iter().any(|indexed| {
             let spec = &indexed.hook.spec;
-            let is_broken = !is_escalated && self.broken_pod(indexed, &found.pod).is_some();
-            if !is_broken && spec.wait.is_none() {
+            let is_broken = self.broken_pod(indexed, &found.pod).is_some();
+            if !self.keeps(spec, &found.pod) || (!is_broken && spec.wait.is_none()) {
                 return false;
             }
             match indexed.evaluate(found, &self.all.expression_budget) {
                 HookEvaluation::Applies => is_broken,
-                error @ HookEvaluation::Error(_) => {
-                    matches!(
-                        WaitState::of(spec, &error, true, is_escalated),
-                        WaitState::Blocked(_)
-                    )
-                }
+                HookEvaluation::Error(_) => true,
                 HookEvaluation::NotApplicable | HookEvaluation::WaitIsOver => false,
             }
         })
     }
 
-    /// The finding for a *broken* pod under a hook with `onFailure: Block`: a container is failing, or the pod has long been
+    /// The finding for a *broken* pod under a hook that retries: a container is failing, or the pod has long been
     /// unready.
     ///
     /// The hook is certain to fail only if it makes an HTTP call to a container that is not running. Otherwise the finding is a
     /// warning.
     fn broken_pod(&self, indexed: &IndexedHook<'_>, pod: &Pod) -> Option<Finding> {
         let (spec, name) = (&indexed.hook.spec, hooks::name(indexed.hook));
-        if !spec.blocks_on_failure() {
+        if !spec.retries_on_failure() {
             return None;
         }
         let server = spec
@@ -348,12 +370,13 @@ impl<'a> SimulatedHooks<'a> {
             None => return None,
         };
         let (severity, verdict) = if server.is_some_and(|one| !one.is_running) {
-            (self.blocking, "cannot call")
+            (self.severity(spec, pod, true), "cannot call")
         } else {
             (Warns, "may fail for")
         };
         let message = format!(
-            "EvictionHook {name} {verdict} the pod: {state}. Under onFailure: Block, the pod stays until the hook succeeds."
+            "EvictionHook {name} {verdict} the pod: {state}. Under onFailure: {}, the pod stays until the hook succeeds.",
+            spec.effective_failure_policy()
         );
         let finding = severity.finding(Check::HookWouldFail, message);
         Some(
@@ -382,13 +405,22 @@ impl<'a> SimulatedHooks<'a> {
             let message = sentences.into_iter().flatten().collect::<Vec<_>>().join(" ");
             let severity = if hook.spec.wait.is_some() { Warns } else { Notes };
             let log = hooks::failed_jobs(hook).next().map(|(_, command)| command);
-            findings.push(severity.finding(Check::Hook, message).with_command(log));
+            let blocks = hook.spec.blocks_on_failure();
+            let is_held = blocks
+                && indexed.evaluate(found, &self.all.expression_budget) != HookEvaluation::NotApplicable;
+            findings.push(
+                severity
+                    .finding(Check::Hook, message)
+                    .with_command(log)
+                    .outlasting_deadline(is_held),
+            );
             let faults = [
                 self.fault(indexed, found),
                 self.without_slot(indexed, &found.pod, is_surged),
             ];
             findings.extend(faults.into_iter().flatten().map(|one| Finding {
                 command: one.command.or_else(|| Some(command.clone())),
+                outlasts_deadline: blocks,
                 ..one
             }));
             let conflict = indexed.conflict.clone();
@@ -410,7 +442,7 @@ impl<'a> SimulatedHooks<'a> {
         acting.retain(|indexed| hooks::calls_or_runs_job(&indexed.hook.spec));
         acting.into_iter().any(|indexed| {
             let evaluation = indexed.evaluate(found, &self.all.expression_budget);
-            let failure_keeps_pod = indexed.hook.spec.blocks_on_failure() && self.blocking == Blocks;
+            let failure_keeps_pod = self.keeps(&indexed.hook.spec, &found.pod);
             evaluation != HookEvaluation::NotApplicable
                 && (failure_keeps_pod || !indexed.must_fail(found, evaluation))
         })
@@ -419,7 +451,7 @@ impl<'a> SimulatedHooks<'a> {
     /// How long the `wait` hooks without an `until` expression wait for the pod to finish. Hooks run one after another, so their
     /// timeouts add up.
     ///
-    /// The escalation that ignores PDBs does not shorten these timeouts, but it ends the block that `onFailure: Block` imposes
+    /// The escalation that ignores PDBs does not shorten these timeouts, but it ends the block that `onFailure: Retry` imposes
     /// after a timeout.
     pub(crate) fn wait_limit(&self, found: &ParsedPod) -> HookWaitLimit {
         let policy = found
@@ -444,11 +476,16 @@ impl<'a> SimulatedHooks<'a> {
             .map(i64::from)
             .sum();
         let end = if specs.iter().any(|spec| spec.blocks_on_failure()) {
+            None
+        } else if specs.iter().any(|spec| spec.retries_on_failure()) {
             self.ignore_budgets_after.map(|after| total.max(after.into()))
         } else {
             Some(total)
         };
-        let limit = end.into_iter().chain(self.skip_after.map(i64::from)).min();
+        let limit = end
+            .into_iter()
+            .chain(self.skip_after(&found.pod).map(i64::from))
+            .min();
         limit.map_or(HookWaitLimit::WithoutLimit, |seconds| {
             HookWaitLimit::UpToSeconds(seconds.unsigned_abs())
         })
@@ -458,14 +495,8 @@ impl<'a> SimulatedHooks<'a> {
     fn fault(&self, indexed: &IndexedHook<'_>, found: &ParsedPod) -> Option<Finding> {
         let (hook, spec) = (indexed.hook, &indexed.hook.spec);
         let evaluation = indexed.evaluate(found, &self.all.expression_budget);
-        let failure_keeps_pod = evaluation != HookEvaluation::NotApplicable && spec.blocks_on_failure();
-        let severity = |is_certain: bool| {
-            if is_certain && failure_keeps_pod {
-                self.blocking
-            } else {
-                Warns
-            }
-        };
+        let applies = evaluation != HookEvaluation::NotApplicable;
+        let severity = |is_certain: bool| self.severity(spec, &found.pod, is_certain && applies);
         let broken = self
             .broken_pod(indexed, &found.pod)
             .filter(|_| evaluation == HookEvaluation::Applies);
@@ -491,6 +522,7 @@ impl<'a> SimulatedHooks<'a> {
             return None;
         }
         let name = hooks::name(indexed.hook);
+        let severity = if self.is_escalated(pod) { Warns } else { Blocks };
         Some(match self.groups.get(&indexed.key())?.check(&indexed.selection, pod, is_surged)? {
             NoSlot::Temporarily(cause) | NoSlot::Permanently(cause) if !hooks::waits_for_slot_without_limit(&indexed.hook.spec) => {
                 let message = format!("EvictionHook {name} delays the eviction while the pod waits for a slot in the hook's group, and then allows the eviction anyway: {cause}.");
@@ -499,7 +531,7 @@ impl<'a> SimulatedHooks<'a> {
             NoSlot::Temporarily(cause) => Warns.finding(Check::HookGroupExhausted,
                 format!("EvictionHook {name} blocks the eviction while other pods of the hook's group are unavailable: {cause}."),
             ),
-            NoSlot::Permanently(cause) => self.blocking.finding(Check::HookGroupUsedUp,
+            NoSlot::Permanently(cause) => severity.finding(Check::HookGroupUsedUp,
                 format!(
                     "EvictionHook {name} blocks the eviction for the whole drain: {cause}. Repair those pods, or drain their nodes one after \
                         another, as a rollout does."

@@ -7,6 +7,7 @@ use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, STATEFUL_SET_INTER
 use drydock_drain::hooks;
 use drydock_drain::interceptors::{self, DeclaredInterceptors, RuleSource, Rules};
 use drydock_drain::maintenance::agent;
+use drydock_drain::pods::start::PodStart;
 use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::surge::{self, SurgeMode};
 use drydock_machinery::names::AllowedNames;
@@ -89,7 +90,7 @@ impl<'a> InterceptorIndex<'a> {
             found.outline()
         };
         interceptors::of_pod(
-            &object,
+            (&object, PodStart::of(pod)),
             (&self.rules, &candidates),
             &self.hooks(pod),
             facts.namespace(pod),

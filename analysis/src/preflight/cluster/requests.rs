@@ -74,21 +74,21 @@ impl<'a> RequestIndex<'a> {
         pod: &Pod,
         declared: &DeclaredInterceptors,
     ) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.blocked(drain, pod));
+        let skips_after = drain.skips_after(pod, declared);
+        let (waits, is_skipped) = (skips_after != Some(0), skips_after.is_some());
+        let mut findings = Vec::from_iter(self.blocked(drain, pod, is_skipped));
         for fault in &declared.warnings {
             findings.push(Warns.finding(
                 Check::InterceptorSkipped,
                 format!("An interceptor declaration is invalid: {fault}"),
             ));
         }
-        let waits = drain.escalation().skip_interceptors_after_seconds != Some(0);
         for fault in declared.unreadable.iter().filter(|_| waits) {
             let message = format!(
                 "The eviction waits until you correct an annotation, for at most one heartbeat deadline (20 minutes by default): {fault}"
             );
             findings.push(Warns.finding(Check::InterceptorAnnotation, message));
         }
-        let is_skipped = drain.escalation().skip_interceptors_after_seconds.is_some();
         let until_skipped = if is_skipped { Warns } else { Blocks };
         if let Some(excess) = &declared.excess {
             findings.push(until_skipped.finding(
@@ -111,7 +111,7 @@ impl<'a> RequestIndex<'a> {
             .filter(|one| waits && !is_agent(&one.name))
         {
             let policy = self.policies.get(&interceptor.name);
-            if policy.is_some_and(|policy| policy.blocks) && !drain.escalates() {
+            if policy.is_some_and(|policy| policy.blocks) && !is_skipped {
                 findings.push(self.fails_closed(pod, &interceptor.name));
                 continue;
             }
@@ -150,14 +150,20 @@ impl<'a> RequestIndex<'a> {
         severity
             .finding(Check::InterceptorFailsClosed, message)
             .because(format!("the pod stays while the interceptor {name} is down"))
+            .outlasting_deadline(true)
             .with_command(RULES.to_owned())
     }
 
     /// The finding for a pod whose existing request is blocked, for a reason that the simulation may miss, such as a webhook's
-    /// rejection.
-    fn blocked(&self, drain: &SimulatedDrain<'_>, pod: &Pod) -> Option<Finding> {
+    /// rejection. `is_skipped` says whether the drain eventually skips the pod's interceptors.
+    fn blocked(&self, drain: &SimulatedDrain<'_>, pod: &Pod, is_skipped: bool) -> Option<Finding> {
         use Reason as R;
-        let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
+        let request = self.open.get(pod_fields::uid(pod))?;
+        let status = request.status.as_ref()?;
+        let is_held = status
+            .active_interceptors
+            .iter()
+            .any(|name| request.is_blocking(name));
         let condition = status
             .conditions
             .iter()
@@ -166,7 +172,10 @@ impl<'a> RequestIndex<'a> {
         let ignores_budgets = drain.escalation().ignore_budgets_after_seconds.is_some();
         let (severity, check) = match Reason::parse(&condition.reason)? {
             R::Webhook => (unless(ignores_budgets), Check::Webhook),
-            R::HookFailed => (unless(drain.escalates()), Check::HookFailed),
+            R::HookFailed => (
+                unless(is_skipped || (ignores_budgets && !is_held)),
+                Check::HookFailed,
+            ),
             R::ClockSkew => (Blocks, Check::ClockSkew),
             R::Restored => (Blocks, Check::Restored),
             R::NotDeleting => (Blocks, Check::NotDeleting),
@@ -215,7 +224,7 @@ impl<'a> RequestIndex<'a> {
                 condition.message
             ),
         );
-        Some(finding.with_command(format!(
+        Some(finding.outlasting_deadline(is_held).with_command(format!(
             "kubectl drydock explain pod/{} -n {}",
             shell::quoted(pod_fields::name(pod)),
             shell::quoted(pod_fields::namespace(pod))

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use drydock_client::nodemaintenance::Escalation;
-use drydock_drain::plan::DrainRules;
+use drydock_drain::interceptors::{DeclaredInterceptors, ProtectionLift};
+use drydock_drain::plan::{DrainRules, depends_on_interceptor};
+use drydock_drain::pods::PodProfile;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::parsed_pod::ParsedPod;
@@ -56,10 +58,13 @@ impl SimulatedDrain<'_> {
         self.rules.spec.escalation.clone().unwrap_or_default()
     }
 
-    /// Whether the drain's escalation eventually skips interceptors or ignores PDBs. Either step normally also keeps an
-    /// EvictionHook from blocking the eviction indefinitely. A static pod's interceptors, however, are not skipped.
-    pub(crate) fn escalates(&self) -> bool {
-        let steps = self.escalation();
-        steps.skip_interceptors_after_seconds.is_some() || steps.ignore_budgets_after_seconds.is_some()
+    /// After how many seconds the drain skips the interceptors of this pod. It never does if only one of them frees the pod.
+    pub(crate) fn skips_after(&self, pod: &Pod, declared: &DeclaredInterceptors) -> Option<i32> {
+        let seconds = self.escalation().skip_interceptors_after_seconds?;
+        let profile = PodProfile {
+            is_protection_lifted: declared.lift == ProtectionLift::Lifted,
+            ..PodProfile::of(pod)
+        };
+        (!depends_on_interceptor(&profile, std::iter::once(self.rules))).then_some(seconds)
     }
 }

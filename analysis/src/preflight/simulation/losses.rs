@@ -8,7 +8,7 @@ use drydock_client::nodemaintenance::PodType;
 use drydock_drain::placement::claims;
 use drydock_drain::plan::{self, CompletionWait, DrainRules};
 use drydock_drain::pods::busy::NOT_WAITING;
-use drydock_drain::pods::empty_dirs::{self, EmptyDirs, likely_content};
+use drydock_drain::pods::empty_dirs::{self, likely_content};
 use drydock_drain::pods::local_data::{VolumeContent, written_claims, written_host_path};
 use drydock_drain::pods::{self, PodProfile, operators, pod_fields};
 use drydock_drain::text::names::{sanitized, truncated};
@@ -142,7 +142,7 @@ fn unmanaged(pod: &Pod) -> Finding {
     }
 }
 
-fn lost_empty_dirs(pod: &Pod) -> Option<Finding> {
+fn lost_empty_dirs(pod: &Pod, undeclared: &[&str]) -> Option<Finding> {
     let (severity, check, cause) = match likely_content(pod)? {
         VolumeContent::Data => (Warns, Check::EmptyDir, "the data in an emptyDir volume is lost"),
         VolumeContent::Unknown => (Notes, Check::EmptyDir, "the emptyDir volumes are emptied"),
@@ -152,10 +152,9 @@ fn lost_empty_dirs(pod: &Pod) -> Option<Finding> {
             "the caches in emptyDir volumes are emptied",
         ),
     };
-    let undeclared = EmptyDirs::of(pod).undeclared;
-    let known: HashSet<&str> = undeclared.iter().map(String::as_str).collect();
+    let known: HashSet<&str> = undeclared.iter().copied().collect();
     let disposable = empty_dirs::names(pod).filter(|name| !known.contains(name));
-    let mut names = undeclared.to_vec();
+    let mut names = Vec::from_iter(undeclared.iter().map(ToString::to_string));
     names.extend(disposable.map(|name| format!("{name} (disposable)")));
     let message = format!(
         "The emptyDir volumes of these pods are lost: {}.",
@@ -204,7 +203,8 @@ pub(crate) fn check(
     } else if subject.is_task && !waits {
         findings.extend(lost_work(pod, awaited, work, now));
     }
-    findings.extend(lost_empty_dirs(pod));
+    let undeclared = Vec::from_iter(plan::undeclared_volumes(&rules.spec, profile));
+    findings.extend(lost_empty_dirs(pod, &undeclared));
     if found.has_scheduling_group() {
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. Those pods are not checked.";
         findings.push(Warns.finding(Check::PodGroup, message));

@@ -95,7 +95,13 @@ impl<'a> Simulation<'a> {
             admission: QuotaAdmission::new(&cluster.limits, drain),
             replicas: BTreeMap::new(),
             disruptions: SimulatedDisruptions::new(&cluster.budgets),
-            hooks: SimulatedHooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
+            hooks: SimulatedHooks::new(
+                &cluster.hooks,
+                &cluster.capacity,
+                &cluster.interceptors,
+                drain,
+                cluster.now,
+            ),
             by_node,
             evictions: Vec::new(),
         }
@@ -335,7 +341,7 @@ impl<'a> Simulation<'a> {
         if !is_about_spread && self.disruptions.check(pod, true).is_none() {
             finding = with_surge_advice(self.cluster, pod, surge_outcome, finding);
         }
-        let skip = self.drain.escalation().skip_interceptors_after_seconds;
+        let skip = self.drain.skips_after(pod, declared);
         // Mention an application's interceptor that may still make the eviction succeed. A hook that limits how many of its pods
         // are unavailable does not count, because its action, if it has one, waits for the PDB too.
         let awaits_budget = |name: &str| {

@@ -303,8 +303,7 @@ impl SurgeContext<'_, '_> {
             return false;
         };
         let is_named = names_hpa(declared);
-        let is_skipped = facts.surge == SurgeMode::Off
-            || self.drain.escalation().skip_interceptors_after_seconds == Some(0);
+        let is_skipped = facts.surge == SurgeMode::Off || self.drain.skips_after(pod, declared) == Some(0);
         let (deployment, unknown) = (workload.deployment.as_ref(), TemplateFacts::default());
         let obstacle = surge::rules_out_extra_pod(
             deployment.map_or(&unknown, |deployment| &deployment.template),
@@ -344,7 +343,7 @@ impl SurgeContext<'_, '_> {
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
         let none = |why: &str| SurgeOutcome::None(why.to_owned());
         let kind = pods::workload(&pod.metadata).map(|(kind, _)| kind);
-        if self.drain.escalation().skip_interceptors_after_seconds == Some(0) {
+        if self.drain.skips_after(pod, declared) == Some(0) {
             return none(if kind.and_then(ReplicaSetOwner::named).is_some() {
                 "the drain skips interceptors"
             } else {

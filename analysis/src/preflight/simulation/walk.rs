@@ -9,7 +9,6 @@ use drydock_client::nodemaintenance::PodType;
 use drydock_drain::interceptors::{DeclaredInterceptors, ProtectionLift};
 use drydock_drain::placement::Placement;
 use drydock_drain::plan::{DrainRules, PodTreatment, Protection};
-use drydock_drain::pods::empty_dirs::EmptyDirs;
 use drydock_drain::pods::{self, PodProfile, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -159,8 +158,11 @@ fn blockers<'a>(
 }
 
 fn protected(protection: Protection, target: &PlannedPod<'_>, rules: &DrainRules) -> Finding {
-    let volumes = EmptyDirs::of(&target.found.pod).undeclared;
-    let loss = protection.describe(&rules.spec, &volumes, &target.declared.lift);
+    let loss = protection.describe(
+        &rules.spec,
+        &PodProfile::of(&target.found.pod),
+        &target.declared.lift,
+    );
     let (check, cause) = match protection {
         Protection::Unmanaged => (Check::UnmanagedPod, "the pod has no controller"),
         Protection::EmptyDir => (Check::EmptyDirPod, "the pod has an emptyDir volume"),

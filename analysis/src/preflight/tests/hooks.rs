@@ -62,6 +62,11 @@ fn a_job_that_a_hook_waits_for_loses_work_only_past_the_limit() {
         scene
             .with("spec.escalation.skipInterceptorsAfterSeconds", 300)
             .says("The drain waits up to 5m for these pods to finish");
+    }
+    blocking
+        .with("spec.escalation.ignoreBudgetsAfterSeconds", 300)
+        .finds("?Hook");
+    for scene in [&awaited, &awaited.with("hooks.0.spec.onFailure", "Retry")] {
         scene
             .with("spec.escalation.ignoreBudgetsAfterSeconds", 300)
             .says("The drain waits up to 10m for these pods to finish");
@@ -385,11 +390,13 @@ fn a_wait_that_must_succeed_may_block_while_its_expression_fails() {
         .with("hooks.0.spec.job", Value::Null)
         .with("hooks.0.spec.wait", wait);
     waiting.ends("Unharmed Unharmed");
-    let blocking = waiting.with("hooks.0.spec.onFailure", "Block");
-    blocking.ends("Unharmed MayBlock");
-    blocking
-        .with("spec.escalation.ignoreBudgetsAfterSeconds", 600)
-        .ends("Unharmed Unharmed");
+    for (policy, once_escalated) in [("Retry", "Unharmed Unharmed"), ("Block", "Unharmed MayBlock")] {
+        waiting
+            .with("hooks.0.spec.onFailure", policy)
+            .ends("Unharmed MayBlock")
+            .with("spec.escalation.ignoreBudgetsAfterSeconds", 600)
+            .ends(once_escalated);
+    }
 }
 
 #[test]
@@ -406,7 +413,7 @@ fn a_group_that_nobody_has_asked_for_keeps_no_pod_for_good() {
 }
 
 /// Two replicas with an HTTP hook. The replica at the index `pod` is unready, and has `container` as its container status.
-fn with_broken(pod: usize, container: &Value) -> Scene {
+pub(super) fn with_broken(pod: usize, container: &Value) -> Scene {
     let containers = json!([{"name": "main", "ports": [{"name": "admin", "containerPort": 80}]}]);
     hooked("ab")
         .with("hooks.0.spec.job", Value::Null)
@@ -419,7 +426,7 @@ fn with_broken(pod: usize, container: &Value) -> Scene {
         )
 }
 
-fn crashing(container: &str) -> Value {
+pub(super) fn crashing(container: &str) -> Value {
     json!({"name": container, "state": {"waiting": {"reason": "CrashLoopBackOff"}}})
 }
 

@@ -11,7 +11,7 @@ use super::{PAST, Scene};
 use crate::checks::Check;
 use crate::preflight::check::{BridgeSettings, UpgradeScenario};
 
-const EKS: &str = "eks.amazonaws.com/nodegroup";
+pub(super) const EKS: &str = "eks.amazonaws.com/nodegroup";
 const AKS: &str = "kubernetes.azure.com/cluster";
 const KARPENTER: &str = "karpenter.sh/nodepool";
 
@@ -32,7 +32,7 @@ pub(super) fn chart_defaults() -> UpgradeScenario {
 }
 
 impl Scene {
-    fn on(&self, provider_label: &str) -> Self {
+    pub(super) fn on(&self, provider_label: &str) -> Self {
         let mut changed = self.clone();
         for node in changed.0["nodes"].as_array_mut().unwrap() {
             node["metadata"]["labels"][provider_label] = json!("pool");

@@ -36,11 +36,13 @@ async fn every_invalid_option_is_named_on_create_and_on_update() {
     spec["podSelector"] = json!({"matchExpressions": [{"key": "app", "operator": "In"}]});
     spec["daemonSetPods"] = json!("Skip");
     spec["completeOnUncordon"] = json!(true);
+    spec["disposableVolumes"] = json!(["shop/*", "a/b/c"]);
     let expected = [
         "spec.podSelector.matchExpressions[0].values",
         "spec.daemonSetPods",
         "spec.unmanagedPods",
         "spec.emptyDirPods",
+        "spec.disposableVolumes[1]",
         "spec.completeOnUncordon",
         "spec.gracePeriodSeconds",
         "spec.entryTimeoutSeconds",

@@ -59,11 +59,7 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
         age_of(object, now),
         json!(spec.effective_priority()),
         json!(format!("{}s", spec.timeout_seconds.unwrap_or_default())),
-        json!(if spec.blocks_on_failure() {
-            "Block"
-        } else {
-            "Continue"
-        }),
+        json!(spec.effective_failure_policy()),
         json!(refused.map_or("", |refused| &refused.reason)),
     ]
 }

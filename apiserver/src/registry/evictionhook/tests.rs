@@ -57,6 +57,7 @@ fn errors_name_their_field() {
             &["spec.priority Invalid"],
         ),
         (json!({"wait": {}, "priority": -1}), &["spec.priority Invalid"]),
+        (json!({"wait": {}, "onFailure": "Retry"}), &[]),
         (
             json!({"wait": {}, "onFailure": "Ignore"}),
             &["spec.onFailure NotSupported"],
@@ -170,7 +171,7 @@ fn columns_show_the_holders_and_why_the_hook_is_not_accepted() {
             "False",
             20_000,
             "60s",
-            "Block",
+            "Retry",
             "CronJobNotFound"
         ])
     );

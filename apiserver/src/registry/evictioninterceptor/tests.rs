@@ -139,7 +139,7 @@ fn priority_10000_is_reserved_for_the_role_controller() {
         update(&json!({}), &spec, &[(priority, "FieldValueInvalid", body)]);
     }
     create(
-        &json!({"role": "boss", "heartbeatDeadlineSeconds": 1, "onFailure": "Fail"}),
+        &json!({"role": "boss", "heartbeatDeadlineSeconds": 1, "onFailure": "Retry"}),
         &[
             (
                 "spec.role",
@@ -154,7 +154,7 @@ fn priority_10000_is_reserved_for_the_role_controller() {
             (
                 "spec.onFailure",
                 "FieldValueNotSupported",
-                "Unsupported value: \"Fail\": supported values: \"Block\", \"Continue\"",
+                "Unsupported value: \"Retry\": supported values: \"Block\", \"Continue\"",
             ),
         ],
     );

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::evictionhook::{FailurePolicy, INTERCEPTOR_DOMAIN, is_reserved_name};
+use drydock_client::evictionhook::{INTERCEPTOR_DOMAIN, is_reserved_name};
+use drydock_client::evictioninterceptor::FailurePolicy;
 use drydock_client::evictioninterceptor::{
     CONTROLLER_PRIORITY, EvictionInterceptorSpec, InterceptorRole, MAX_MATCH_CONDITIONS, MatchCondition,
     PRIORITIES,

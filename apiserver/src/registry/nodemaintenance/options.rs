@@ -3,6 +3,7 @@
 use drydock_client::nodemaintenance::{
     DaemonSetPods, LoadBalancers, NodeMaintenanceSpec, NodeSelector, PodPolicy, Stage,
 };
+use drydock_machinery::disposable_volumes;
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::selector::label::validate_label_selector;
 
@@ -40,6 +41,12 @@ pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
                 supported,
             ));
         }
+    }
+    if let Some(entries) = &spec.disposable_volumes {
+        errors.extend(disposable_volumes::validate(
+            entries,
+            &path.child("disposableVolumes"),
+        ));
     }
     if spec.complete_on_uncordon == Some(true) && !spec.node_selector.as_ref().is_some_and(names_one_node) {
         let detail = "requires a spec.nodeSelector that names one node: one term with matchFields of metadata.name with In";

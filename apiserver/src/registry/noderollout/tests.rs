@@ -135,7 +135,7 @@ fn selector_template_action_and_continuous_are_immutable() {
         ),
         (json!({"template": {"reason": "a"}}), "spec.template"),
         (
-            json!({"template": {"unmanagedPods": "Evict", "emptyDirPods": "EvictDisposable", "busyPodTimeoutSeconds": 0}}),
+            json!({"template": {"unmanagedPods": "Evict", "emptyDirPods": "EvictDisposable", "disposableVolumes": ["tmp"], "busyPodTimeoutSeconds": 0}}),
             "",
         ),
         (

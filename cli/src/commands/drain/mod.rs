@@ -193,7 +193,7 @@ async fn summarize(
         }
         let (facts, warnings) = preflight::losses(session, &names, spec, clock).await?;
         if is_new {
-            protected::refuse(&facts)?;
+            protected::refuse(&facts, false)?;
         }
         Ok(warnings)
     };

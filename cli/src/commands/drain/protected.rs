@@ -8,23 +8,35 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_analysis::preflight::{ClusterFacts, ProtectedPod, protected_pods};
+use drydock_analysis::preflight::{
+    ClusterFacts, ProtectedPod, protected_daemon_set_pods, protected_pods, protected_replacements,
+};
 use drydock_drain::interceptors::ProtectionLift;
 use drydock_drain::plan::Protection;
 use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_drain::pods::local_data::VolumeContent;
+use drydock_machinery::disposable_volumes::MAX_ENTRIES;
 
 use crate::error::Error;
 use crate::output::abridged;
+use crate::terminal::quoted;
 
 /// How many workloads and hooks are shown, so that the refusal fits a screen.
 const MOST_WORKLOADS: usize = 8;
 const MOST_HOOKS: usize = 2;
 
-/// Fails if a pod would block the drain of `facts` under an option that its spec leaves unset.
-pub(crate) fn refuse(facts: &ClusterFacts) -> Result<(), Error> {
-    let protected = protected_pods(facts);
-    let (mut lines, mut hooks) = (Vec::new(), BTreeSet::new());
+/// Fails if a pod would block the drain of `facts` under an option that its spec leaves unset. If the nodes are drained
+/// `in_turn`, as in a rollout, a pod's replacement can block a later node.
+pub(crate) fn refuse(facts: &ClusterFacts, in_turn: bool) -> Result<(), Error> {
+    let mut protected = protected_pods(facts);
+    let replacements = if in_turn {
+        protected_replacements(facts)
+    } else {
+        Vec::new()
+    };
+    let templates: BTreeSet<_> = replacements.iter().map(|pod| pod.workload.clone()).collect();
+    protected.extend(replacements);
+    let (mut lines, mut hooks, mut last) = (Vec::new(), BTreeSet::new(), Vec::new());
     for protection in [Protection::EmptyDir, Protection::Unmanaged] {
         let pods: Vec<_> = protected
             .iter()
@@ -34,6 +46,11 @@ pub(crate) fn refuse(facts: &ClusterFacts) -> Result<(), Error> {
             continue;
         }
         lines.extend(paragraph(protection, &pods));
+        if protection == Protection::EmptyDir {
+            let daemon_sets = protected_daemon_set_pods(facts);
+            lines.extend(further_losses(&templates, &daemon_sets));
+            last = proposal(facts, &pods, &daemon_sets);
+        }
         hooks.extend(pods.iter().filter_map(|pod| match &pod.lift {
             ProtectionLift::Incomplete(why) => Some(why),
             ProtectionLift::None | ProtectionLift::Lifted => None,
@@ -43,6 +60,7 @@ pub(crate) fn refuse(facts: &ClusterFacts) -> Result<(), Error> {
         return Ok(());
     }
     lines.extend(hooks.into_iter().take(MOST_HOOKS).cloned());
+    lines.extend(last);
     Err(Error::Protected(lines.join("\n")))
 }
 
@@ -62,12 +80,53 @@ fn paragraph(protection: Protection, pods: &[&ProtectedPod]) -> Vec<String> {
             let mut lines = vec!["These emptyDir volumes would be lost:".to_owned()];
             lines.extend(workloads(pods));
             lines.extend([
-                format!("  List disposable volumes in the pod's annotation {DISPOSABLE_VOLUMES}, as in a,b."),
+                format!("  List disposable volumes in the pod's annotation {DISPOSABLE_VOLUMES}, as in a,b, or in --disposable-volumes."),
                 format!("  Or pass {flag}=evict to lose them all, or {flag}=evict-disposable to start anyway and wait."),
             ]);
             lines
         }
     }
+}
+
+/// Names the workloads whose pod `templates` lack the annotation of their pods, and what else `--emptydir-pods=evict` would destroy.
+fn further_losses(templates: &BTreeSet<String>, daemon_sets: &[ProtectedPod]) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !templates.is_empty() {
+        lines.push(format!(
+            "  The pods of these workloads have the annotation, but their replacements will not. Add it to the pod template: {}",
+            abridged(&Vec::from_iter(templates.iter().cloned()))
+        ));
+    }
+    if !daemon_sets.is_empty() {
+        lines.push("  --emptydir-pods=evict would also destroy the volumes of these DaemonSets, which otherwise keep running:".to_owned());
+        lines.extend(workloads(&Vec::from_iter(daemon_sets)));
+    }
+    lines
+}
+
+/// The flag that adds the volumes of `pods` that look like caches to the present entries. No lines if there is no such volume.
+fn proposal(facts: &ClusterFacts, pods: &[&ProtectedPod], daemon_sets: &[ProtectedPod]) -> Vec<String> {
+    let entries = |pod: &ProtectedPod, is_cache: bool| {
+        let volumes = pod
+            .volumes
+            .iter()
+            .filter(|name| pod.caches.contains(name) == is_cache);
+        Vec::from_iter(volumes.map(|name| format!("{}/{name}", pod.namespace)))
+    };
+    // An entry gives up the volumes of that name in all pods of the namespace, so each of them must look like a cache.
+    let all = pods.iter().copied().chain(daemon_sets);
+    let others: BTreeSet<_> = all.flat_map(|pod| entries(pod, false)).collect();
+    let caches: BTreeSet<_> = pods.iter().flat_map(|pod| entries(pod, true)).collect();
+    let mut caches = caches.difference(&others).peekable();
+    if caches.peek().is_none() {
+        return Vec::new();
+    }
+    let list = facts.spec.disposable_volumes.iter().flatten().chain(caches);
+    let list: Vec<_> = list.take(MAX_ENTRIES).map(String::as_str).collect();
+    vec![
+        "Some volumes look like caches, but that is only a guess. Check each name, and then repeat the command with:".to_owned(),
+        format!("  --disposable-volumes {}", quoted(&list.join(","))),
+    ]
 }
 
 /// A line for each workload, with its volumes. What looks like data comes first.
@@ -106,6 +165,7 @@ fn workloads(pods: &[&ProtectedPod]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use drydock_analysis::preflight::PodPacker;
+    use drydock_analysis::workloads::Workloads;
     use serde_json::{Value, json};
 
     use super::*;
@@ -147,7 +207,8 @@ mod tests {
             terminating,
         ];
         let hook = |app: &str, field: &str, value: Value| {
-            let spec = json!({"podSelector": {"matchLabels": {"app": app}}, field: value});
+            let spec =
+                json!({"podSelector": {"matchLabels": {"app": app}}, field: value, "onFailure": "Block"});
             json!({"metadata": {"namespace": "shop", "name": app}, "spec": spec})
         };
         let hooks = json!([
@@ -176,8 +237,11 @@ mod tests {
             (json!({"podSelector": {"matchLabels": {"app": "declared"}}}), ""),
         ] {
             let text = refusal(&pods, &hooks, &spec);
-            let named: Vec<&str> = text
-                .split([' ', ',', ':', '\n'])
+            let blockers = text
+                .lines()
+                .filter(|line| !line.contains("daemonset/") && !line.starts_with("  --"));
+            let named: Vec<&str> = blockers
+                .flat_map(|line| line.split([' ', ',', ':']))
                 .filter_map(|word| word.strip_prefix("shop/"))
                 .collect();
             assert_eq!(
@@ -217,17 +281,75 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_refusal_ends_with_a_flag_that_frees_only_what_looks_like_a_cache() {
+        let pods = [
+            pod("web", Some("ReplicaSet"), Some(("tmp", ""))),
+            pod("proxy", Some("ReplicaSet"), Some(("nginx-cache", ""))),
+            pod("db", Some("StatefulSet"), Some(("pgdata", ""))),
+            pod("shipper", Some("DaemonSet"), Some(("spool", ""))),
+        ];
+        let text = refusal(&pods, &json!([]), &json!({"disposableVolumes": ["*-cache"]}));
+        assert!(
+            text.ends_with("--disposable-volumes '*-cache,shop/tmp'"),
+            "{text}"
+        );
+        assert!(
+            text.contains("shop/daemonset/shipper: spool") && !text.contains("proxy"),
+            "{text}"
+        );
+        let text = refusal(
+            &pods,
+            &json!([]),
+            &json!({"disposableVolumes": ["*-cache", "shop/tmp"]}),
+        );
+        assert!(
+            text.contains("pgdata") && !text.contains("only a guess"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_rollout_is_refused_for_a_pod_whose_template_lacks_its_annotation() {
+        let mut web = pod("web-0", Some("StatefulSet"), Some(("data", "")));
+        let declared = json!({DISPOSABLE_VOLUMES: "data"});
+        web["metadata"]["annotations"] = declared.clone();
+        for (annotations, in_turn, is_refused) in [
+            (&json!({}), true, true),
+            (&json!({}), false, false),
+            (&declared, true, false),
+        ] {
+            let template = json!({"metadata": {"annotations": annotations}});
+            let set =
+                json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"template": template}});
+            let facts = ClusterFacts {
+                workloads: Workloads::new(&[], &[], &[typed(&set).unwrap()], &[]),
+                ..facts(std::slice::from_ref(&web), &json!([]), &json!({}))
+            };
+            assert_eq!(
+                refuse(&facts, in_turn).is_err(),
+                is_refused,
+                "{annotations} {in_turn}"
+            );
+        }
+    }
+
     fn refusal(pods: &[Value], hooks: &Value, spec: &Value) -> String {
+        refuse(&facts(pods, hooks, spec), false)
+            .err()
+            .map_or_default(|error| error.to_string())
+    }
+
+    fn facts(pods: &[Value], hooks: &Value, spec: &Value) -> ClusterFacts {
         let mut packer = PodPacker::default();
         let summaries = pods
             .iter()
             .map(|pod| packer.pack(&serde_json::from_value(pod.clone()).unwrap()));
-        let facts = ClusterFacts {
+        ClusterFacts {
             spec: typed(spec).unwrap(),
             pods: summaries.collect(),
             hooks: typed(hooks).unwrap(),
             ..ClusterFacts::default()
-        };
-        refuse(&facts).err().map_or_default(|error| error.to_string())
+        }
     }
 }

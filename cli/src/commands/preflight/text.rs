@@ -288,6 +288,7 @@ mod tests {
             remedy: None,
             doubt: None,
             surge_change: None,
+            outlasts_deadline: false,
         };
         let nodes = ["a", "b"]
             .map(|name| {

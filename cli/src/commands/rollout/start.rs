@@ -186,7 +186,7 @@ async fn start(
         }
         old => {
             check_min_ready(&spec)?;
-            facts.map_or(Ok(()), protected::refuse)?;
+            facts.map_or(Ok(()), |facts| protected::refuse(facts, nodes.len() > 1))?;
             let mut done = "created";
             if let Some(old) = &old {
                 remove(session, old).await?;

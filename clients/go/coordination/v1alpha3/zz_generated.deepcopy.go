@@ -1017,6 +1017,11 @@ func (in *MaintenanceTemplate) DeepCopyInto(out *MaintenanceTemplate) {
 		*out = new(bool)
 		**out = **in
 	}
+	if in.DisposableVolumes != nil {
+		in, out := &in.DisposableVolumes, &out.DisposableVolumes
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
 	if in.DrainPlan != nil {
 		in, out := &in.DrainPlan, &out.DrainPlan
 		*out = make([]DrainPlanEntry, len(*in))
@@ -1151,6 +1156,11 @@ func (in *NodeMaintenanceSpec) DeepCopyInto(out *NodeMaintenanceSpec) {
 		in, out := &in.CompleteOnUncordon, &out.CompleteOnUncordon
 		*out = new(bool)
 		**out = **in
+	}
+	if in.DisposableVolumes != nil {
+		in, out := &in.DisposableVolumes, &out.DisposableVolumes
+		*out = make([]string, len(*in))
+		copy(*out, *in)
 	}
 	if in.DrainPlan != nil {
 		in, out := &in.DrainPlan, &out.DrainPlan

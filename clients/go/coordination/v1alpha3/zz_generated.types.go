@@ -133,7 +133,7 @@ type EvictionHookSpec struct {
 	HTTP *HookHTTP `json:"http,omitempty"`
 	// Runs a Job before the pod is evicted. Requires permission to create Jobs.
 	Job *HookJob `json:"job,omitempty"`
-	// What happens when the action fails or times out. Block keeps the pod and retries the action. Continue lets the eviction proceed. The default is Continue for a wait hook, and Block for other hooks.
+	// What happens when the action fails or times out. Continue lets the eviction proceed. Retry keeps the pod and retries the action, until the deadline of a drainer such as a managed upgrade. Block keeps the pod beyond that deadline, as a PodDisruptionBudget does, and also delays evictions from a node that is not being drained. The default is Continue for a wait hook, and Retry for other hooks.
 	OnFailure string `json:"onFailure,omitempty"`
 	// Selects pods in the hook's namespace. An empty selector selects all of them.
 	PodSelector metav1.LabelSelector `json:"podSelector"`
@@ -193,7 +193,7 @@ type EvictionInterceptorSpec struct {
 	MatchConditions []MatchCondition `json:"matchConditions,omitempty"`
 	// Selects the namespaces of the pods. If unset, all namespaces are selected.
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
-	// What happens when the interceptor misses its heartbeat deadline. Continue, the default, skips the interceptor. Block keeps the pod until the interceptor returns, or a requester's deadline or ignoreBudgetsAfter has passed.
+	// What happens when the interceptor misses its heartbeat deadline. Continue, the default, skips the interceptor. Block keeps the pod until the interceptor has completed. Like a PodDisruptionBudget, Block outlasts the deadline of a drainer such as a managed upgrade, and also delays evictions from a node that is not being drained.
 	OnFailure string `json:"onFailure,omitempty"`
 	// Selects the pods. If unset, all pods are selected.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
@@ -449,6 +449,9 @@ type MaintenanceTemplate struct {
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
 	// Whether each drain includes DaemonSet pods and static pods: Drain or Ignore. Unlike in a NodeMaintenance, the default is Ignore, because Jobs and a booting node need the DaemonSet pods.
 	DaemonSetPods string `json:"daemonSetPods,omitempty"`
+	// The emptyDir volumes that each drain may destroy, as in a NodeMaintenance: entries of the form VOLUME or NAMESPACE/VOLUME, in which * matches any text.
+	// +listType=atomic
+	DisposableVolumes []string `json:"disposableVolumes,omitempty"`
 	// The order in which pods are evicted, as in a NodeMaintenance.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
@@ -503,6 +506,9 @@ type NodeMaintenanceSpec struct {
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
 	// Whether the drain includes DaemonSet pods and static pods: Drain (the default) or Ignore. With Ignore, those pods keep running, and the node gets no drain taint. May change only before the stage Drain.
 	DaemonSetPods string `json:"daemonSetPods,omitempty"`
+	// The emptyDir volumes that this drain may destroy, as if their pods had declared them disposable. An entry is VOLUME or NAMESPACE/VOLUME, in which * matches any text. At most 256 entries, with at most 63 characters in each part. Ignored if emptyDirPods is Block.
+	// +listType=atomic
+	DisposableVolumes []string `json:"disposableVolumes,omitempty"`
 	// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server adds default entries and sorts the plan. Immutable.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
@@ -526,7 +532,7 @@ type NodeMaintenanceSpec struct {
 	Stage string `json:"stage,omitempty"`
 	// Deletes the maintenance this many seconds after it is completed. If unset, the maintenance is kept.
 	TTLSecondsAfterComplete *int32 `json:"ttlSecondsAfterComplete,omitempty"`
-	// What happens to running pods that have no controller: Block or Evict. With Block, no eviction starts on a node while it has such a pod. Unset is like Block, but evicts a pod whose annotation cluster-autoscaler.kubernetes.io/safe-to-evict is "true". An EvictionHook or an EvictionInterceptor for the pod lifts the block if it has onFailure: Block, a podSelector that is not empty, and no when.
+	// What happens to running pods that have no controller: Block or Evict. With Block, no eviction starts on a node while it has such a pod. Unset is like Block, but evicts a pod whose annotation cluster-autoscaler.kubernetes.io/safe-to-evict is "true". An EvictionHook or an EvictionInterceptor for the pod lifts the block once it has succeeded, if it has onFailure: Block, a podSelector that is not empty, and no when.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
 	// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True. Defaults to 300. With 0, the drain does not wait for volumes.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
@@ -617,7 +623,7 @@ type NodeRolloutSpec struct {
 	// The names of pending or failed nodes that the rollout is to leave as they are. A skipped node counts neither as failed nor as unavailable.
 	// +listType=set
 	SkippedNodes []string `json:"skippedNodes,omitempty"`
-	// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods and busyPodTimeoutSeconds may change. A change also applies to the nodes that are being drained.
+	// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods, disposableVolumes and busyPodTimeoutSeconds may change. A change also applies to the nodes that are being drained.
 	Template *MaintenanceTemplate `json:"template,omitempty"`
 	// How long each phase may take before the rollout marks the node as failed.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`

@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity;
 mod containers;
+pub(crate) mod declarations;
 pub(crate) mod pod_condition;
 pub(crate) mod run_times;
 pub(crate) mod scheduling;
@@ -15,6 +16,7 @@ use drydock_drain::history::other_owner;
 use drydock_drain::pods::busy::{self, DoNotEvict};
 use drydock_drain::pods::empty_dirs::{DISPOSABLE_VOLUMES, EmptyDirs};
 use drydock_drain::pods::scheduling_gate::DRAIN_ANNOTATION;
+use drydock_drain::pods::start::{PodStart, has_run};
 use drydock_drain::pods::work::{ContainerActivity, is_lost, stuck_reason};
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::requests::taints;
@@ -374,6 +376,8 @@ pub struct PodStatus {
     pub has_failing_init_container: bool,
     /// Whether a container was terminated without a recorded exit, as happens when the node reboots.
     pub has_lost_container: bool,
+    /// Whether the pod is Pending, and whether it has run before.
+    pub start: PodStart,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub stuck_reason: Option<Box<str>>,
     /// Whether its containers are running, starting or stuck.
@@ -394,11 +398,15 @@ struct SentStatus {
     nominated_node_name: Option<Box<str>>,
     container_statuses: Option<Vec<SentContainer>>,
     init_container_statuses: Option<Vec<SentContainer>>,
+    ephemeral_container_statuses: Option<Vec<SentContainer>>,
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct SentContainer {
     state: Option<ContainerState>,
+    last_state: Option<ContainerState>,
+    restart_count: Option<i32>,
 }
 
 impl From<SentStatus> for PodStatus {
@@ -410,7 +418,18 @@ impl From<SentStatus> for PodStatus {
                 .filter_map(|status| status.state.as_ref());
             states.collect::<Vec<_>>()
         });
+        let lists = [&sent.container_statuses, &sent.ephemeral_container_statuses];
+        let mut containers = lists.into_iter().flatten().flatten();
         Self {
+            start: PodStart::new(
+                sent.phase.as_deref() == Some("Pending"),
+                containers.any(|one| {
+                    has_run(
+                        [&one.state, &one.last_state],
+                        one.restart_count.unwrap_or_default(),
+                    )
+                }),
+            ),
             has_failing_container: has_start_failure(&main),
             has_failing_init_container: has_start_failure(&init),
             has_lost_container: init.iter().chain(&main).any(|state| is_lost(state)),

@@ -54,6 +54,7 @@ impl Announcer<'_> {
         match warning {
             RequestWarning::Unresponsive(interceptor) => self.log_and_publish(&unresponsive(interceptor)),
             RequestWarning::DeadlinePassed => self.activated("", &deadline_passed()),
+            RequestWarning::Missed(interceptor) => self.log_and_publish(&missed(interceptor)),
             RequestWarning::FaultyDeclarations(declarations) => {
                 for declaration in declarations {
                     let note = format!("Faulty {declaration}.");
@@ -152,8 +153,16 @@ fn unresponsive(interceptor: &str) -> EventContent {
 
 fn deadline_passed() -> EventContent {
     let note = "A requester's deadline has passed, so the eviction skips the pod's remaining interceptors, such as \
-     surges and hooks.";
+     surges and hooks. A drainer's deadline does not skip those with onFailure: Block.";
     EventContent::warning("InterceptorsSkipped", "Activate", note)
+}
+
+fn missed(name: &str) -> EventContent {
+    let note = format!(
+        "The eviction starts again, since {} has onFailure: Block and has not succeeded for the pod.",
+        plain_names::interceptor(name)
+    );
+    EventContent::warning("Restarted", "Delete", note)
 }
 
 fn first_activation(name: &str, cause: &str) -> EventContent {

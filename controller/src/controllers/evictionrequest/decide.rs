@@ -62,7 +62,8 @@ pub(crate) enum FinishReason {
 pub(crate) enum ActivationReason {
     /// The previous interceptor has completed.
     PreviousCompleted,
-    /// A requester's deadline has passed, so the request skips ahead to the interceptor that evicts the pod.
+    /// A requester's deadline has passed, so the request skips ahead to the interceptor that evicts the pod, or to one with
+    /// `onFailure: Block`.
     DeadlinePassed,
     /// The previous interceptor is skipped, because it does not apply, is turned off, or has missed its heartbeat deadline.
     PreviousSkipped {
@@ -80,7 +81,7 @@ pub(crate) enum ActivationReason {
 pub(crate) enum Step {
     /// Nothing until the next change or deadline.
     Wait,
-    /// Delete the request, whose TTL has passed.
+    /// Delete the request, because its TTL has passed or a new request has to take its place.
     DeleteRequest,
     /// Remove the requesters of a finished request whose deletion waits for a finalizer. The Evacuation API, an older form of
     /// this API, shows requesters as finalizers, so they would seem to block the deletion too.
@@ -167,6 +168,8 @@ pub(crate) enum RequestWarning {
     FaultyDeclarations(Vec<String>),
     /// A requester's deadline passed before any interceptor was activated.
     DeadlinePassed,
+    /// The request is replaced, because it has missed this interceptor with `onFailure: Block`.
+    Missed(String),
 }
 
 /// The output of a decision.
@@ -259,7 +262,11 @@ pub(crate) fn decide(snapshot: &Snapshot<'_>, default_ttl: Duration) -> Decision
         return decide_deletion(request, finished_at, snapshot.now, default_ttl);
     }
     let mut decision = decide_unfinished(snapshot);
-    let escalations = [skip_time(request), request.ignore_budgets_after];
+    let escalations = [
+        skip_time(request, false),
+        skip_time(request, true),
+        request.ignore_budgets_after,
+    ];
     let pending = escalations.into_iter().flatten().filter(|at| *at > snapshot.now);
     decision.next = pending.chain(decision.next).min();
     decision
@@ -304,6 +311,12 @@ fn decide_unfinished(snapshot: &Snapshot<'_>) -> Decision {
     }
     if request.interceptors.is_empty() {
         return initialize(snapshot, pod);
+    }
+    if let Some(name) = &request.missed {
+        return Decision {
+            warnings: vec![RequestWarning::Missed(name.clone())],
+            ..Decision::now(Step::DeleteRequest)
+        };
     }
     let supervision = match request.active {
         None if request.processed >= request.interceptors.len() => {
@@ -357,9 +370,21 @@ fn check_target<'a>(snapshot: &Snapshot<'a>) -> Result<&'a TargetPod, (FinishRea
     Ok(pod)
 }
 
-/// When the remaining interceptors may be skipped: `DEADLINE_MARGIN` after the earliest deadline among the requesters.
-fn skip_time(request: &Request) -> Option<Timestamp> {
-    after(request.deadline?, DEADLINE_MARGIN)
+/// When an interceptor may be skipped: `DEADLINE_MARGIN` after its deadline. `blocks` says whether it has `onFailure: Block`.
+fn skip_time(request: &Request, blocks: bool) -> Option<Timestamp> {
+    after(request.deadline_for(blocks)?, DEADLINE_MARGIN)
+}
+
+/// The index to which passed deadlines let the request skip, if they skip the interceptor at `from`.
+fn skip_target(request: &Request, pod: &TargetPod, from: usize, now: Timestamp) -> Option<usize> {
+    let names = request.interceptors.iter().map(|one| &one.name);
+    let evictor = names
+        .clone()
+        .position(|name| Some(name.as_str()) == evictor(pod))?;
+    let mut before_eviction = names.enumerate().take(evictor).skip(from);
+    let kept = before_eviction
+        .find(|(_, name)| skip_time(request, pod.blocking.contains(name)).is_none_or(|at| now < at));
+    Some(kept.map_or(evictor, |(index, _)| index)).filter(|target| *target > from)
 }
 
 /// The interceptor that evicts the pod, and to which a passed deadline skips ahead. `None` for a static pod: an eviction cannot
@@ -413,13 +438,12 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
     if active.name == IMPERATIVE_EVICTION {
         return decide_eviction(snapshot, pod, active);
     }
-    if skip_time(request).is_some_and(|at| at <= now)
-        && let Some(target) = request
-            .interceptors
-            .iter()
-            .position(|one| Some(one.name.as_str()) == evictor(pod))
-        && target > index + usize::from(active.completed_at.is_some())
-    {
+    if let Some(target) = skip_target(
+        request,
+        pod,
+        index + usize::from(active.completed_at.is_some()),
+        now,
+    ) {
         return activate(snapshot, pod, target, Some(ActivationReason::DeadlinePassed));
     }
     // Find what blocks the eviction, and when the passing of time alone may change that.
@@ -464,8 +488,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
         return DecisionWithBlocked::wait(update, changes_at);
     };
     if deadline <= now {
-        // As with a hook, an escalation overrides `Block`. A terminating pod has nothing left to protect.
-        if active.policy.blocks && !request.ignores_budgets(now) && pod.deletion.is_none() {
+        if pod.blocking.contains(&active.name) {
             return DecisionWithBlocked::wait(
                 blocked::by_failed_interceptor(&active.name, silent_since),
                 None,

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::{EvictionHealth, exempts};
+use drydock_drain::hooks;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -76,6 +78,22 @@ pub(crate) fn add_handlers(
         let (queue, stores, broker) = (Arc::clone(queue), stores.clone(), Arc::clone(broker));
         move |change: &Change<PodDisruptionBudget>| on_budget_change(&queue, &stores, &broker, change)
     });
+    informers.hooks.add_handler({
+        let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
+        move |change: &Change<EvictionHook>| {
+            // A hook with `onFailure: Block` decides whether a request may skip ahead, or has to start again.
+            let [old, new] = [&change.old, &change.new].map(|hook| hook.as_ref().map(|hook| &hook.spec));
+            if let Some(hook) = change
+                .states()
+                .find(|hook| old != new && hook.spec.blocks_on_failure())
+            {
+                let all = requests.in_namespace(hooks::namespace(hook));
+                for request in all.iter().filter(|request| !request.is_finished()) {
+                    queue.add(key_of(&**request));
+                }
+            }
+        }
+    });
     informers.interceptors.add_handler({
         let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
         move |change: &Change<EvictionInterceptor>| {
@@ -92,7 +110,7 @@ pub(crate) fn add_handlers(
 ///
 /// Only unfinished requests are affected. A changed spec affects every request whose interceptors are not ordered yet. It also
 /// affects a request whose active interceptor is the spec's `interceptorName`, because the spec can set that interceptor's
-/// heartbeat deadline.
+/// heartbeat deadline. A spec with `onFailure: Block` affects all, since it can keep any pod.
 pub(super) fn affects_request(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
     // Ignore an update of only the EvictionInterceptor's status, which changes whenever the number of matching pods does.
     let specs: Vec<_> = change.states().map(|object| &object.spec).collect();
@@ -108,7 +126,7 @@ pub(super) fn affects_request(change: &Change<EvictionInterceptor>, request: &Ev
     };
     specs
         .into_iter()
-        .any(|spec| status.active_interceptors.contains(&spec.interceptor_name))
+        .any(|spec| spec.blocks_on_failure() || status.active_interceptors.contains(&spec.interceptor_name))
 }
 
 /// Queues the requests of the node's terminating pods.

@@ -21,6 +21,7 @@ use kube::{Client, ResourceExt};
 
 use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
+use crate::cache::pod::declarations::declarations;
 use crate::cache::stores::Stores;
 use crate::controllers::evictioninterceptor::rules::{InterceptorRuleCache, RuleMatches, UnusableRule};
 use crate::runtime::api::{Clients, Error, call};
@@ -257,11 +258,6 @@ impl InterceptorOrderer {
     }
 }
 
-/// Whether the pod's spec or annotations name this interceptor.
-pub(crate) fn is_named(pod: &Pod, name: &str) -> bool {
-    declarations(pod).names(name)
-}
-
 /// Whether the pod's spec or annotations name any interceptor, or try to. A responder counts only if it is built in.
 pub(crate) fn names_any(pod: &Pod) -> bool {
     let mut declared = declarations(pod);
@@ -283,19 +279,6 @@ pub(crate) fn declared_names(stores: &Stores, allowed: &AllowedNames, pod: &Pod)
 fn is_registered(stores: &Stores, name: &str) -> bool {
     let all = stores.interceptors.all();
     all.iter().any(|rule| rule.spec.interceptor_name == name)
-}
-
-fn declarations(pod: &Pod) -> Declarations<'_> {
-    let (interceptors, responders) = (&pod.spec.eviction_interceptors, &pod.spec.eviction_responders);
-    Declarations {
-        eviction_interceptors: interceptors.iter().map(|one| one.name.as_str()).collect(),
-        eviction_responders: responders
-            .iter()
-            .map(|one| (one.name.as_str(), one.priority))
-            .collect(),
-        has_daemon_set: pod.is_daemon_set_pod() && !pod.is_mirror(),
-        ..Declarations::of_annotations(pod.annotations())
-    }
 }
 
 #[cfg(test)]

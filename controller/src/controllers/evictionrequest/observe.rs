@@ -5,11 +5,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
-use drydock_connect::objects::{Api, is_placeholder};
+use drydock_client::evictionrequest::{
+    BLOCKING_ANNOTATION, CANCELED, EVICTION_BRIDGE_REQUESTER, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
+};
+use drydock_connect::objects::Api;
+use drydock_drain::blocking::is_under_notice;
 pub(crate) use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
 use drydock_drain::interceptors::heartbeat_policies;
+use drydock_drain::metadata::annotation;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::requests::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
@@ -30,6 +34,7 @@ use crate::cache::pod_groups::PodGroupDisruption;
 use crate::cache::request::{digest, label_digest};
 use crate::cache::stores::{Stores, is_ready};
 use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
+use crate::last_checks::blocking;
 use crate::last_checks::caller::{awaits_caller, is_left_to_caller};
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, key_of};
@@ -54,6 +59,17 @@ fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> CallerDepend
         evicts: is_left_to_caller(stores, request, pod),
         gave_up_annotation: give_up.filter(|after| Some(after.as_str()) != before),
     }
+}
+
+/// The annotation that tells the SDKs and the plugin which interceptors outlast the bridge's deadline, if it has to change.
+fn blocking_annotation(request: &EvictionRequest, blocking: &[String]) -> Option<(String, String)> {
+    let names = if is_under_notice(request) {
+        String::new()
+    } else {
+        blocking.join(",")
+    };
+    let stored = annotation(&request.metadata, BLOCKING_ANNOTATION).unwrap_or_default();
+    (stored != names).then(|| (BLOCKING_ANNOTATION.to_owned(), names))
 }
 
 /// The state of one request, for [`mod@super::decide`].
@@ -171,13 +187,14 @@ impl Observer {
         }
         for interceptor in &mut model.interceptors {
             interceptor.is_off = self.options.orders.is_off(&interceptor.name);
-            // An EvictionInterceptor that cannot be decoded may have `onFailure: Block`.
-            let rule = self
-                .context
-                .stores
-                .interceptors
-                .get("", &interceptor.name.replace('/', "."));
-            interceptor.policy.blocks |= rule.is_some_and(|rule| is_placeholder(&rule.metadata));
+        }
+        if !pod.is_terminating() {
+            target.blocking = self.blocking(request, &pod, order.as_ref());
+            let annotation = blocking_annotation(request, &target.blocking);
+            model.missing_annotations.extend(annotation);
+        }
+        if !target.blocking.is_empty() {
+            model.missed = Box::pin(self.missed(request, &pod)).await?;
         }
         model.suspension = suspension(&self.context.stores, request, &pod);
         model.caller = caller(&self.context.stores, request, &pod);
@@ -188,6 +205,43 @@ impl Observer {
             order,
             pod: Some(pod),
         })
+    }
+
+    /// The pod's interceptors with `onFailure: Block`. `order` is set until the request lists its interceptors.
+    fn blocking(
+        &self,
+        request: &EvictionRequest,
+        pod: &Pod,
+        order: Option<&Result<InterceptorOrder, OrderError>>,
+    ) -> Vec<String> {
+        let listed = match order {
+            Some(order) => order.as_ref().ok().map(|order| order.names.clone()),
+            None => blocking::listed(request),
+        };
+        blocking::interceptors(&self.context.stores, pod, listed.as_deref())
+    }
+
+    /// The interceptor with `onFailure: Block` that the request has [missed](blocking), if a new request would run it. Only the
+    /// bridge and maintenances make a new request by themselves.
+    async fn missed(&self, request: &EvictionRequest, pod: &Pod) -> Result<Option<String>, Error> {
+        let mut active = request
+            .status
+            .iter()
+            .flat_map(|status| &status.active_interceptors);
+        let mut requesters = request.spec.requesters.iter().map(|one| one.name.as_str());
+        let can_restart = active.any(|name| !deadlines::delays_eviction(name))
+            && !request.is_cancellation_forbidden()
+            && requesters.all(|name| [EVICTION_BRIDGE_REQUESTER, NODE_MAINTENANCE_REQUESTER].contains(&name));
+        let missed = blocking::awaited(&self.context.stores, request, pod, self.context.clock.now());
+        let Some(missed) = missed.filter(|_| can_restart) else {
+            return Ok(None);
+        };
+        let order = self
+            .order(&super::native::without_completed_responders(pod, request))
+            .await?;
+        Ok(order
+            .is_ok_and(|order| order.names.contains(&missed))
+            .then_some(missed))
     }
 
     async fn order(&self, pod: &Pod) -> Result<Result<InterceptorOrder, OrderError>, Error> {
@@ -280,6 +334,7 @@ impl Observer {
             } else {
                 Vec::new()
             },
+            blocking: Vec::new(),
             unwatched_budgets,
         }
     }

@@ -90,6 +90,10 @@ pub(crate) struct Request {
     pub interceptor_blocked: Option<StoredCondition>,
     /// The earliest deadline among the requesters, after which the remaining interceptors are skipped.
     pub deadline: Option<Timestamp>,
+    /// The [deadline](drydock_drain::blocking::deadline) of the interceptors that have `onFailure: Block`.
+    pub blocking_deadline: Option<Timestamp>,
+    /// An interceptor with `onFailure: Block` that this request has missed, if Drydock will then make a new request that runs it.
+    pub missed: Option<String>,
     /// `ignoreBudgetsAfter`: the time after which the pod is deleted directly, bypassing its PDBs.
     pub ignore_budgets_after: Option<Timestamp>,
     /// Which steps must wait for the program whose eviction call the bridge has rejected.
@@ -117,9 +121,18 @@ pub(crate) struct CallerDependency {
 }
 
 impl Request {
-    /// Whether a requester's deadline has passed.
-    pub(crate) fn is_past_deadline(&self, now: Timestamp) -> bool {
-        self.deadline.is_some_and(|at| at <= now)
+    /// When an interceptor is skipped. `blocks` says whether it has `onFailure: Block`.
+    pub(crate) fn deadline_for(&self, blocks: bool) -> Option<Timestamp> {
+        if blocks {
+            Some(self.deadline?.max(self.blocking_deadline?))
+        } else {
+            self.deadline
+        }
+    }
+
+    /// Whether that time has passed.
+    pub(crate) fn is_past_deadline(&self, blocks: bool, now: Timestamp) -> bool {
+        self.deadline_for(blocks).is_some_and(|at| at <= now)
     }
 
     /// Whether the pod is to be deleted instead of evicted.
@@ -193,6 +206,9 @@ pub(crate) struct TargetPod {
     pub exemption: Option<EvictionExemption>,
     /// The PDBs that select the pod. Empty for a pending pod, because the eviction API ignores its PDBs.
     pub budgets: Vec<Budget>,
+    /// The names of the pod's hooks and interceptors that have `onFailure: Block`. Empty for a terminating pod, which has nothing
+    /// left to protect.
+    pub blocking: Vec<String>,
     /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
     pub unwatched_budgets: Option<String>,
 }

@@ -11,6 +11,7 @@ use drydock_client::evictionrequest::{
     InterceptorStatus, PodEvictionStatus, TargetInterceptor,
 };
 use drydock_client::reason::Reason;
+use drydock_drain::blocking;
 use drydock_drain::history::PodOutcome;
 use drydock_drain::interceptors::HeartbeatPolicy;
 use drydock_drain::phrases::InterceptorOutcome;
@@ -93,6 +94,8 @@ pub(crate) fn to_model<S: std::hash::BuildHasher>(
         blocked: stored_condition(status, BLOCKED),
         interceptor_blocked: stored_condition(status, INTERCEPTOR_BLOCKED),
         deadline: request.spec.deadline(),
+        blocking_deadline: blocking::deadline(request),
+        missed: None,
         ignore_budgets_after: request.spec.ignore_budgets_after(),
         caller: CallerDependency::default(),
         interceptors,

@@ -22,10 +22,9 @@ use crate::cache::context::Context;
 use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
 use crate::cache::pod::complete_pods;
+use crate::cache::pod::declarations::is_named;
 use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
-use crate::controllers::evictionrequest::interceptors::{
-    InterceptorOrder, InterceptorOrderer, OrderError, is_named,
-};
+use crate::controllers::evictionrequest::interceptors::{InterceptorOrder, InterceptorOrderer, OrderError};
 use crate::registry::Registry;
 use crate::runtime::api::call;
 use crate::runtime::informer::ObjectKey;

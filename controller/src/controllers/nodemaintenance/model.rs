@@ -349,6 +349,7 @@ impl PodProperties {
     /// The properties of the pod from which a maintenance's drain plan and options decide how to treat it.
     pub(crate) fn profile(&self) -> PodProfile<'_> {
         PodProfile {
+            namespace: &self.namespace,
             pod_type: self.pod_type,
             priority: self.priority,
             labels: &self.labels,
@@ -359,7 +360,7 @@ impl PodProperties {
             has_controller: self.controller.is_some(),
             is_safe_to_evict: self.is_safe_to_evict,
             has_empty_dir: self.empty_dirs.has_any,
-            has_undeclared_empty_dir: !self.empty_dirs.undeclared.is_empty(),
+            undeclared_empty_dirs: (*self.empty_dirs.undeclared).into(),
             is_protection_lifted: self.lift == ProtectionLift::Lifted,
             is_of_job: self.controller.as_ref().is_some_and(|one| one.kind == "Job"),
             busy: self.busy,

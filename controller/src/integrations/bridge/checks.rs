@@ -20,7 +20,8 @@ use crate::cache::pod::Pod;
 use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors, may_delay_others};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::{
-    CurrentDrain, EvictionOrder, EvictorFacts, InterceptorLookup, LastCheckFacts, LastChecks,
+    CurrentDrain, EvictionBlocker, EvictionOrder, EvictorFacts, InterceptorLookup, LastCheckFacts,
+    LastChecks, blocking,
 };
 use crate::registry::Registry;
 
@@ -68,6 +69,34 @@ impl Bridge {
         drain.deadlines.leaves_last_since =
             (stay.is_some() || stored.leaves_last_since.is_some()).then_some(since);
         stay
+    }
+
+    /// Whether a hook or an interceptor with `onFailure: Block` keeps the pod. None does once the end of the machine is announced.
+    pub(super) fn is_held(
+        &self,
+        eviction: &ReviewedEviction<'_>,
+        verdict: &InterceptorVerdict,
+        drain: Option<&BridgedDrain>,
+    ) -> bool {
+        let (stores, pod) = (&self.context.stores, eviction.pod);
+        let predicted = match verdict {
+            _ if drain.is_some_and(|drain| drain.deadlines.notice.is_some()) => return false,
+            InterceptorVerdict::Pass(pass) if *pass != PassReason::NotApplicable => return false,
+            InterceptorVerdict::Wait(wait)
+                if wait
+                    .blocker
+                    .as_ref()
+                    .is_some_and(EvictionBlocker::outlasts_drainer) =>
+            {
+                return true;
+            }
+            InterceptorVerdict::Wait(wait) if !verdict.is_in_doubt() => Some(wait.pending.as_slice()),
+            _ => None,
+        };
+        match eviction.request.filter(|request| !request.is_finished()) {
+            Some(request) => blocking::awaited(stores, request, pod, self.context.clock.now()).is_some(),
+            None => !blocking::interceptors(stores, pod, predicted).is_empty(),
+        }
     }
 
     /// Gathers the facts for the last checks. If reading the pod times out, records a failed read in `reads`.

@@ -11,12 +11,17 @@ use super::verdict::{InterceptorVerdict, InterceptorWait, PassReason};
 /// may need those pods to move before it can start. An ordinary restart of the server's pod takes less time.
 const KUBE_SYSTEM_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
+const GROUPED: &str = "has a hook or an interceptor with onFailure: Block, which only kubectl drydock drain runs for a pod of a PodGroup";
+
 /// What is known about an eviction.
 #[derive(Debug)]
 pub(super) struct Facts<'a> {
     pub(super) mode: Mode,
     /// Whether the eviction has to wait for the pod's interceptors.
     pub(super) verdict: InterceptorVerdict,
+    /// Whether a hook or an interceptor with `onFailure: Block` keeps the pod. The eviction then waits on any node and beyond
+    /// the drainer's deadline, as it would for a PDB.
+    pub(super) is_held: bool,
     /// The drain of the pod's node; `None` if the node is not being drained.
     pub(super) drain: Option<&'a BridgedDrain>,
     /// If the pod belongs to a DaemonSet: another pod on the node that still waits for its eviction, and may need the DaemonSet
@@ -43,10 +48,14 @@ pub(super) fn decide(facts: Facts<'_>) -> Decision {
         return Decision::Reject("agent_needed", cause);
     }
     match (facts.verdict, drain) {
-        (InterceptorVerdict::Pass(pass), _) => Decision::Pass(pass),
-        (_, None) if facts.mode == Mode::Drains => Decision::Pass(PassReason::NotDraining),
+        (InterceptorVerdict::Pass(pass), _) if !(facts.is_held && pass == PassReason::NotApplicable) => {
+            Decision::Pass(pass)
+        }
+        (_, None) if facts.mode == Mode::Drains && !facts.is_held => Decision::Pass(PassReason::NotDraining),
         (_, Some(drain)) if drain.unprotected_by.is_some() => Decision::Pass(PassReason::Unprotected),
-        _ if is_due => Decision::Pass(PassReason::Deadline),
+        _ if is_due && !facts.is_held => Decision::Pass(PassReason::Deadline),
+        // The pod can be evicted only with its pod group, so the bridge's request would be canceled.
+        (InterceptorVerdict::Pass(_), _) => Decision::Reject("refused", GROUPED.to_owned()),
         (InterceptorVerdict::Reject(cause), _) => {
             Decision::Reject("refused", format!("cannot be evicted now, since {cause}"))
         }

@@ -99,12 +99,14 @@ impl Bridge {
         })
     }
 
-    /// Adds the pod's deadlines to `drain`, unless `verdict` lets the eviction pass.
+    /// Adds the pod's deadlines to `drain`, unless `verdict` lets the eviction pass. `is_held` says whether an interceptor with
+    /// `onFailure: Block` keeps the pod, so that the controller enforces the deadline of the others.
     pub(super) fn with_deadlines(
         &self,
         mut drain: BridgedDrain,
         eviction: &ReviewedEviction<'_>,
         verdict: &InterceptorVerdict,
+        is_held: bool,
     ) -> BridgedDrain {
         let is_only_surged = match verdict {
             InterceptorVerdict::Pass(_) => return drain,
@@ -115,7 +117,7 @@ impl Bridge {
             eviction,
             &drain.of_node,
             is_only_surged,
-            drain.deadlines.asks_once,
+            drain.deadlines.asks_once || is_held,
         );
         let times = deadline::drain_deadlines(&drain.of_node, Some(&reserved_time));
         drain.deadlines = DrainDeadlines {
@@ -160,13 +162,13 @@ impl Bridge {
         eviction: &ReviewedEviction<'_>,
         drain: &NodeDrain,
         is_only_surged: bool,
-        asks_once: bool,
+        is_enforced: bool,
     ) -> ReservedTime {
         let (pod, stores) = (eviction.pod, &self.context.stores);
-        // If the controller itself will evict the pod at the deadline, use the review's grace period only if client certificates
+        // If the controller itself will act at the deadline, use the review's grace period only if client certificates
         // are required. Otherwise a forged review with a long grace period could bring that deadline forward.
-        let controller_evicts = asks_once || HandOver::of(stores, pod).has_ended_readiness();
-        let is_trusted = !controller_evicts || self.options.client_names.is_some();
+        let controller_acts = is_enforced || HandOver::of(stores, pod).has_ended_readiness();
+        let is_trusted = !controller_acts || self.options.client_names.is_some();
         let grace = grace_period(pod, eviction.review.grace_period_seconds.filter(|_| is_trusted));
         let mut reserved_time = ReservedTime {
             grace,

@@ -118,7 +118,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 pub(crate) enum Mode {
     /// Every eviction.
     All,
-    /// Evictions from nodes that are cordoned, are being deleted, or have a drainer's taint or a shutdown notice.
+    /// Evictions from nodes that are cordoned, are being deleted, or have a drainer's taint or a shutdown notice. On other nodes,
+    /// only those of pods that have a hook or an interceptor with onFailure: Block.
     Drains,
 }
 
@@ -325,7 +326,8 @@ impl Bridge {
             .last_check_facts(eviction, &verdict, drain.as_ref(), leaves_last, &mut reads)
             .await;
         let verdict = by_last_checks(verdict, &facts);
-        let drain = drain.map(|drain| self.with_deadlines(drain, eviction, &verdict));
+        let is_held = self.is_held(eviction, &verdict, drain.as_ref());
+        let drain = drain.map(|drain| self.with_deadlines(drain, eviction, &verdict, is_held));
         // Ignore a failed read if the drainer is listed in `unprotected_managers`. Such a drainer does not retry, so a rejection
         // would fail its drain.
         let may_retry = drain.as_ref().is_none_or(|drain| drain.unprotected_by.is_none());
@@ -339,6 +341,7 @@ impl Bridge {
         let decision = decide(Facts {
             mode: self.options.mode,
             verdict,
+            is_held,
             drain: drain.as_ref(),
             dependent: dependent.map(|other| {
                 if other.namespace() == pod.namespace() {
@@ -359,7 +362,7 @@ impl Bridge {
                 Ok(("dry_run", Answer::Allow { warning }))
             }
             Decision::Wait(wait) => {
-                self.request_unless_outage(eviction, drain.as_ref(), &wait, facts)
+                self.request_unless_outage(eviction, drain.as_ref(), &wait, is_held, facts)
                     .await
             }
         }
@@ -439,6 +442,7 @@ impl Bridge {
         eviction: &ReviewedEviction<'_>,
         drain: Option<&BridgedDrain>,
         wait: &InterceptorWait,
+        is_held: bool,
         facts: last_checks::LastCheckFacts,
     ) -> Result<Reply, ReviewError> {
         let ReviewedEviction { review, pod, .. } = *eviction;
@@ -476,7 +480,8 @@ impl Bridge {
                 RequestWriteStatus::Failed(cause) => ("refused", cannot_request(&name, &cause)),
             });
         };
-        let is_replaced = wait.is_only_for_workload()
+        let is_replaced = !is_held
+            && wait.is_only_for_workload()
             && replicas::is_replaced(&self.context.stores, pod, self.context.clock.now());
         match decide_in_outage(&outage, pod.namespace(), is_replaced) {
             OutageDecision::Pass(pass) => Ok(self.admit(eviction, drain, pass, facts)),

@@ -118,9 +118,11 @@ pub(super) fn request_update(
     let was_overdue = stored
         .as_ref()
         .is_some_and(|stored| stored.deadline == deadlines.deadline);
+    // Only an interceptor with `onFailure: Block` makes the bridge reject an overdue attempt. The pod's other interceptors end then.
+    let is_overdue = |at: &Timestamp| attempt == AttemptOutcome::Overdue || (is_rejected && *at <= now);
     new_attempt.deadline = deadlines
         .deadline
-        .filter(|_| deadlines.asks_once || attempt == AttemptOutcome::Overdue || was_overdue);
+        .filter(|at| deadlines.asks_once || is_overdue(at) || was_overdue);
     new_attempt.deadlines = DrainDeadlines {
         asks_once: deadlines.asks_once || before.asks_once || review.is_by_descheduler,
         // `asked_after` lists the failed interceptors after which the caller has retried, and so has confirmed that it still

@@ -20,6 +20,7 @@ use crate::integrations::temporary_requests::EvictionAttempt;
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::listener::Peer;
 
+mod blocking;
 mod defaults;
 mod drains;
 mod leaves_last;

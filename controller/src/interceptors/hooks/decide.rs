@@ -14,7 +14,7 @@
 //! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. The slots limit how many pods of the
 //! hook's group are out of service at once. A *turn* is the time in which the hook is the active interceptor of a request. In the
 //! diagram, `Continue` is the hook's `onFailure` policy, and *escalation* means that the request's `ignoreBudgetsAfter` has
-//! passed.
+//! passed, and the hook's policy is not `Block`.
 //!
 //! [`attempt`] advances the pods that have a slot, with [`actions`] for what differs between a wait, an HTTP call and a Job.
 //! [`admit`] assigns slots, and [`budgets`] delays an action until the pod's PDB allows a disruption.

@@ -49,6 +49,8 @@ pub(super) struct HookPod {
     pub(super) zone: Option<String>,
     pub(super) created: Timestamp,
     pub(super) health: MemberHealth,
+    /// Whether the pod is Pending although it has run before, as after a reboot of its node.
+    pub(super) is_restarting: bool,
     /// Whether the pod cannot be scheduled, or runs no regular container and has a container that cannot start.
     pub(super) is_stuck: bool,
     pub(super) is_selected: bool,

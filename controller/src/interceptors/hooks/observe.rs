@@ -15,7 +15,8 @@ use drydock_client::evictionrequest::{
 use drydock_client::interceptor::{Turn, is_turn_of};
 use drydock_drain::budgets::{holds_disruption, requires_no_pod};
 use drydock_drain::hooks::{EvictionRanking, group, slots};
-use drydock_drain::node_drain::deadlines;
+use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
+use drydock_drain::pods::start::PodStart;
 use drydock_drain::pods::work::ContainerActivity;
 use drydock_drain::surge::Detachment;
 use drydock_machinery::interceptors::hook::Selection;
@@ -28,9 +29,9 @@ use super::job::JobNodes;
 use super::model::{HookPod, HookRequest, HookStage, MemberHealth};
 use crate::cache::hooks::job_of;
 use crate::cache::pod::Pod;
+use crate::cache::pod::declarations::is_named;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::evictionrequest::observe::{budget_of, selects};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{
@@ -264,6 +265,7 @@ impl HookPodBuilder<'_> {
             zone: node.map(|node| group::zone(&self.hook.spec, &node).to_owned()),
             created: pod.creation_timestamp().map_or_default(|time| time.0),
             health: MemberHealth::new(pod.is_terminating(), pod.is_ready(), pod.is_pending()),
+            is_restarting: pod.status.start == PodStart::Again,
             is_stuck: pod.unschedulable().is_some() || pod.status.work == ContainerActivity::Stuck,
             is_selected: observed.selected.contains(pod.uid()),
             rank: observed.ranking.rank(pod.labels()),
@@ -395,7 +397,9 @@ impl HookPodBuilder<'_> {
         };
         if let HookStage::Active(_) = stage {
             seen.passed = passed.iter().map(|name| (*name).to_owned()).collect();
-            seen.awaits_drain = awaits_drain(request, pod, to_come);
+            // Under `Block`, another program gets no eviction without the hook, and then evicts the DaemonSet pod itself.
+            let is_awaited = self.hook.spec.blocks_on_failure() && DrainDeadlines::of(request).is_some();
+            seen.awaits_drain = !is_awaited && awaits_drain(request, pod, to_come);
             seen.halfway_to_kill = halfway_to_kill(self.stores, request, pod);
             seen.latest_hook_start = deadlines::deadline(request)
                 .and_then(|deadline| latest_hook_start(self.stores, request, deadline));

@@ -107,7 +107,8 @@ impl PendingHookDecisions {
                 until,
             } => {
                 // An eviction normally stops waiting for the hook at the request's deadline, so report no later finish time.
-                let deadline = deadlines::deadline(&pending.turn.request());
+                let deadline =
+                    deadlines::of_interceptor(&pending.turn.request(), &pending.turn.interceptor());
                 let until = until.map(|at| deadline.map_or(at, |deadline| at.min(deadline)));
                 if std::mem::replace(&mut pending.until, until) != until {
                     // Setting a time in the past removes the expected finish time from the status.

@@ -18,7 +18,7 @@ use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
 use drydock_connect::objects::{Api, decode_value};
-use drydock_drain::hooks::slots;
+use drydock_drain::hooks::{message_if_continuing, slots};
 use drydock_drain::phrases::InterceptorOutcome;
 use drydock_drain::pods::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
@@ -293,8 +293,7 @@ impl ReconcilePass<'_> {
         Ok(())
     }
 
-    /// Handles a hook whose selectors do not compile. Every turn fails. With `onFailure: Continue`, the default only for a `wait`
-    /// hook, the evictions proceed. With `Block`, the hook keeps each pod waiting until its request's `ignoreBudgetsAfter`.
+    /// Handles a hook whose selectors do not compile. Every turn fails, and `onFailure` decides whether its eviction proceeds.
     async fn reject(&mut self, error: &InvalidHook) -> Result<(), Error> {
         let (message, now) = (
             format!("The hook is not valid: {error}."),
@@ -309,8 +308,9 @@ impl ReconcilePass<'_> {
                 .is_some_and(|at| at <= now)
         };
         let turns = std::mem::take(&mut self.turns).into_iter();
-        let (passing, blocked) =
-            turns.partition(|(_, turn)| !self.hook.spec.blocks_on_failure() || is_escalated(turn));
+        let (passing, blocked) = turns.partition(|(_, turn)| {
+            message_if_continuing(&self.hook.spec, is_escalated(turn), &message).is_some()
+        });
         self.reconciler.report_to_all(
             self.key,
             &passing,

@@ -21,8 +21,8 @@ use super::surge_result::SurgeResult;
 use super::{deployment, hpa, outdated, replicaset, statefulset};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
+use crate::cache::pod::declarations::is_named;
 use crate::cache::stores::Stores;
-use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::noderollout::surges::SurgingInterceptor;
 use crate::registry::Registry;
 

@@ -20,7 +20,13 @@ fn resumed(facts: &mut LastCheckFacts) {
         hook: "idle".to_owned(),
         state: String::new(),
         has_failed: false,
+        blocks: false,
     });
+}
+
+fn resumed_under_block(facts: &mut LastCheckFacts) {
+    resumed(facts);
+    facts.resumed_wait.as_mut().unwrap().blocks = true;
 }
 
 fn do_not_evict(facts: &mut LastCheckFacts) {
@@ -58,6 +64,9 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("the same, for too long", job, |it| it.now = at(101), "...."),
     ("a wait that began again", resumed, nothing, "xxxx"),
     ("the same, past the deadline", resumed, |it| it.is_out_of_time = true, "...."),
+    ("the same, under Block", resumed_under_block, |it| it.is_out_of_time = true, "xxxx"),
+    ("a step that has yet to succeed", |it| it.awaited_interceptor = Some(String::new()), |it| it.is_out_of_time = true, "xxx."),
+    ("data that nothing has saved", |it| it.is_unsaved = true, |it| it.is_out_of_time = true, "xx.."),
     ("a new mark", do_not_evict, nothing, "xxxx"),
     ("the same, past the deadline", do_not_evict, |it| it.is_out_of_time = true, "...."),
     ("a lost replacement", unreplaced, nothing, "xxxx"),

@@ -197,7 +197,7 @@ impl Judge<'_> {
             // Ignoring PDBs ends the wait for a retry, but not an action that runs.
             let never_lets_go = match hook.outcome {
                 Outcome::Hangs => hook.action == Action::Wait || self.is_undisturbed(at),
-                Outcome::Fails => hook.blocks && self.is_undisturbed(at),
+                Outcome::Fails => hook.retries && self.is_undisturbed(at),
                 Outcome::Succeeds | Outcome::FailsOnce => false,
             };
             let subject = format!("{} at {}", hook.name, name(pod));

@@ -69,7 +69,7 @@ fn troubled_hook(random: &mut Rng, app: &App) -> Hook {
         outcome: any(random, &[Outcome::Fails, Outcome::Hangs, Outcome::FailsOnce]),
         priority: DEFAULT_PRIORITY,
         ends_readiness: true,
-        blocks: one_in(random, 4),
+        retries: one_in(random, 4),
         is_patient: one_in(random, 4),
         ..Hook::draw(random, format!("{}0", app.name))
     }

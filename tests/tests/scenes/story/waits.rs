@@ -221,7 +221,7 @@ impl<'a> Look<'a> {
                 hook.delay + REACTION,
             ));
         }
-        (!hook.blocks).then(|| {
+        (!hook.retries).then(|| {
             Bound(
                 Rule::NoIdleWait,
                 "its hook does not end",
@@ -315,7 +315,7 @@ impl<'a> Look<'a> {
         (!neighbors.into_iter().any(is_in_surge)).then_some(bound)
     }
 
-    /// An owner who writes `onFailure: Block` has asked for a pod that stays out of service.
+    /// An owner whose hook retries has asked for a pod that stays out of service.
     fn hand_over(&self) -> Option<Bound> {
         let hook = self.trial.active_hook(self.request);
         let awaits_start =

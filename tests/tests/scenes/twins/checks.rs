@@ -80,8 +80,8 @@ fn may_hold(twin: &Twin<'_>, hook: &Hook, lacks_replica: bool) -> bool {
     let never_succeeds = has_no_room || hook.never_succeeds();
     let waits_long = hook.is_patient && (has_no_room || hook.outcome == Outcome::Hangs);
     // A call or a Job takes one pod at a time without a group too.
-    let has_slots = hook.group.is_some() || (hook.acts() && (hook.blocks || hook.is_patient));
-    (hook.blocks && never_succeeds) || waits_long || (has_slots && lacks_replica)
+    let has_slots = hook.group.is_some() || (hook.acts() && (hook.retries || hook.is_patient));
+    (hook.retries && never_succeeds) || waits_long || (has_slots && lacks_replica)
 }
 
 /// Fails unless a drain without a limit may leave this pod on its node. Returns the excuse.

@@ -1,11 +1,13 @@
 //! Decides when to write the order of interceptors into an EvictionRequest ("request"). The order cannot change afterwards, so
 //! the request waits while an input to the order is unknown, such as the pod's owner. Most of these waits are cut short when a
-//! requester's deadline passes.
+//! requester's deadline passes, unless an interceptor with `onFailure: Block` outlasts that deadline.
 
 use std::time::Duration;
 
-use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
+use drydock_drain::maintenance::agent;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 
 use super::super::blocked::{self, Blocked, BlockedUpdate};
 use super::super::interceptors::{InterceptorOrder, OrderError};
@@ -49,7 +51,7 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
             }));
         }
     }
-    if let Some(evictor) = evictor(pod).filter(|_| request.is_past_deadline(now)) {
+    if let Some(evictor) = evictor(pod).filter(|_| request.is_past_deadline(!pod.blocking.is_empty(), now)) {
         let mut names = vec![evictor.to_owned(), IMPERATIVE_EVICTION.to_owned()];
         names.dedup();
         let skips_none =
@@ -89,7 +91,21 @@ fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &Intercept
     }
     let faults = [order.unreadable.as_slice(), &order.warnings].concat();
     let warning = (!faults.is_empty()).then_some(RequestWarning::FaultyDeclarations(faults));
-    start(request, order.names.clone(), pod, warning)
+    start(request, steps(snapshot, pod, order), pod, warning)
+}
+
+/// The order as it is stored. Interceptors with `onFailure: Block` come before a built-in one that removes the pod, whatever their
+/// priority. Once a deadline has passed, they are the only ones that still delay the eviction.
+fn steps(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &InterceptorOrder) -> Vec<String> {
+    let mut names = order.names.clone();
+    if evictor(pod).is_some() && snapshot.request.is_past_deadline(false, snapshot.now) {
+        names.retain(|name| pod.blocking.contains(name) || !delays_eviction(name));
+    }
+    let removes = |name: &String| [DAEMON_SET_INTERCEPTOR, agent::INTERCEPTOR.name].contains(&name.as_str());
+    if let Some(rest) = names.iter().position(removes).and_then(|at| names.get_mut(at..)) {
+        rest.sort_by_key(|name| !pod.blocking.contains(name));
+    }
+    names
 }
 
 fn start(

@@ -9,6 +9,7 @@ use crate::cache::pod_groups::PodGroupDisruption;
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
 mod blocked_condition;
+mod blocking;
 mod caller;
 mod escalation;
 mod eviction;
@@ -385,9 +386,9 @@ fn a_rule_extends_the_default_deadline_of_its_own_interceptor_only() {
 fn a_silent_interceptor_under_block_keeps_its_pod_until_it_returns_or_is_overridden() {
     let mut request = with(request(Some(0)), 0, |one| {
         (one.activated_at, one.heartbeat_at) = (Some(ago(9000)), Some(ago(5000)));
-        one.policy.blocks = true;
     });
-    let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decided(&request, &present(), None).step else {
+    let held = blocking::held_by("a.example.com");
+    let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decided(&request, &held, None).step else {
         panic!("not blocked")
     };
     assert_eq!(
@@ -399,28 +400,24 @@ fn a_silent_interceptor_under_block_keeps_its_pod_until_it_returns_or_is_overrid
         ago(5000)
     )));
     request.blocked = Some(stored(&blocked));
-    check(&request, &present(), &Step::Wait, None);
+    check(&request, &held, &Step::Wait, None);
 
     let returned = with(request.clone(), 0, |one| one.heartbeat_at = Some(ago(0)));
     check(
         &returned,
-        &present(),
+        &held,
         &Step::RecordBlocked(BlockedUpdate::Clear),
         in_seconds(1201),
     );
-    let escalated = |at| Request {
-        ignore_budgets_after: at,
-        ..request.clone()
-    };
-    check(&escalated(in_seconds(7)), &present(), &Step::Wait, in_seconds(7));
-    assert_skipped(&escalated(in_seconds(0)), 1, false);
-    request.deadline = Some(ago(1));
+    (request.ignore_budgets_after, request.deadline) = (Some(ago(1)), Some(ago(1)));
+    check(&request, &held, &Step::Wait, None);
+    request.blocking_deadline = Some(ago(1));
     let skip = Step::Activate {
         index: 2,
         reason: Some(ActivationReason::DeadlinePassed),
         evict: true,
     };
-    check(&request, &present(), &skip, None);
+    check(&request, &held, &skip, None);
 }
 
 #[test]

@@ -137,6 +137,7 @@ fn a_node_counts_every_unfinished_request_except_in_a_running_wait() {
         hook: "wait".to_owned(),
         state: "Waiting.".to_owned(),
         has_failed: false,
+        blocks: false,
     })
     .to_string();
     for (active, message, condition, is_counted) in [

@@ -149,7 +149,7 @@ fn of_protected<'a>(pod: Pod<'_>, protected: ProtectionReason<'a>, since: Timest
     match protected {
         ProtectionReason::ByOption(protection, maintenance) => {
             let rules = &maintenance.rules;
-            let loss = protection.describe(&rules.spec, &pod.empty_dirs.undeclared, &pod.lift);
+            let loss = protection.describe(&rules.spec, &pod.profile(), &pod.lift);
             let advice = protection.advise(rules.options_owner(&maintenance.name));
             (
                 since,

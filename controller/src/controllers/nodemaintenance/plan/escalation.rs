@@ -3,7 +3,7 @@
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
-use drydock_drain::plan::after;
+use drydock_drain::plan::{after, depends_on_interceptor};
 use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
@@ -38,15 +38,20 @@ pub(super) fn deadlines_of(maintenance: &Maintenance, now: Timestamp) -> Request
     }
 }
 
-/// The shortest grace period and the earliest deadlines among the node's maintenances that must remove the pod.
+/// The shortest grace period and the earliest deadlines among the node's maintenances that must remove the pod. A pod that
+/// only its hook or interceptor frees gets no deadline for skipping interceptors.
 pub(super) fn pod_deadlines<'a>(node: &Node<'a>, pod: Pod<'a>, now: Timestamp) -> RequesterDeadlines {
     fn least<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
         a.into_iter().chain(b).min()
     }
     let all = node.drains_covering(pod).map(|one| deadlines_of(one, now));
+    let may_skip = !depends_on_interceptor(
+        &pod.profile(),
+        node.drains.iter().map(|drain| &*drain.facts.rules),
+    );
     all.fold(RequesterDeadlines::default(), |a, b| RequesterDeadlines {
         grace_period_seconds: least(a.grace_period_seconds, b.grace_period_seconds),
-        deadline: least(a.deadline, b.deadline),
+        deadline: least(a.deadline, b.deadline).filter(|_| may_skip),
         ignore_budgets_after: least(a.ignore_budgets_after, b.ignore_budgets_after),
     })
 }

@@ -133,7 +133,18 @@ async fn only_a_blocking_hook_or_interceptor_for_that_pod_lifts_its_protection()
             "",
             None,
         ),
-        (vec![], hook(&some, json!({"http": http})), "", None),
+        (
+            vec![],
+            hook(&some, json!({"http": http, "onFailure": block})),
+            "",
+            None,
+        ),
+        (
+            vec![],
+            hook(&some, json!({"http": http})),
+            "",
+            Some("onFailure: Block"),
+        ),
         (
             vec![],
             hook(&some, json!({"http": http, "onFailure": "Continue"})),

@@ -14,6 +14,7 @@ use super::index::{drain_rules, protection};
 use super::limits::StartObstacle;
 use super::pass::{NeedsRead, PlannerPass};
 use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::observe::pod_properties;
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::PodScope;
 
@@ -133,7 +134,7 @@ impl<'a> ProtectedNodes<'a> {
             "Node {node} does not start because of pod {}/{}.{others} {} {}",
             pod.namespace(),
             pod.name(),
-            protection.describe(&drain_rules(rollout).spec, &pod.spec.empty_dirs.undeclared, lift),
+            protection.describe(&drain_rules(rollout).spec, &pod_properties(pod).profile(), lift),
             protection.advise(OptionsOwner::Rollout(name_of(rollout)))
         );
         Some((protection.reason().as_str().into(), message.into()))

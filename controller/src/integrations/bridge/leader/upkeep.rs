@@ -14,7 +14,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::autoscalers::karpenter;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::drainer_of;
-use drydock_drain::node_drain::drainers::{RetryBehavior, UNKNOWN};
+use drydock_drain::node_drain::drainers::RetryBehavior;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::integrations::bridge::observe::read_node;
 use crate::integrations::bridge::review::EvictionReview;
-use crate::integrations::bridge::{Bridge, Mode, REQUESTER, is_bridged};
+use crate::integrations::bridge::{Bridge, REQUESTER, is_bridged};
 use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{EvictionAttempt, PodToRequest, target_of};
 use crate::last_checks::called_off::is_called_off;
@@ -114,7 +114,7 @@ impl Upkeep {
         let again = Ok(Outcome::Wait(now.checked_add(RECHECK).ok()));
         // No watch event shows that a caller has stopped, so a request that waits for its caller is polled.
         let is_idle = idle_since(stores, &request, &pod).is_some();
-        let Some(drainer) = self.drainer(&asked) else {
+        let Some(drainer) = asked.deadlines.drainer.as_deref() else {
             return if is_idle { again } else { done };
         };
         if is_called_off(stores, &request, &pod, &node, drainer) {
@@ -142,17 +142,6 @@ impl Upkeep {
             // may still fail, and the bridge must then withdraw from the request.
             _ => again,
         }
-    }
-
-    /// The name of the drainer for whose drain the request was made. Release 0.3 did not store the name. So a request without one
-    /// gets the name `unknown` if it must belong to a drain, because it has a deadline or the bridge handles only drains.
-    fn drainer<'a>(&self, asked: &'a EvictionAttempt) -> Option<&'a str> {
-        let is_only_for_drains = self
-            .bridge
-            .as_ref()
-            .is_some_and(|bridge| bridge.options.mode == Mode::Drains);
-        let of_earlier_release = (is_only_for_drains || asked.deadline.is_some()).then_some(UNKNOWN.name);
-        asked.deadlines.drainer.as_deref().or(of_earlier_release)
     }
 
     /// Clears the bridge's deadlines on the request. Used when the drain is called off while the request's cancellation is

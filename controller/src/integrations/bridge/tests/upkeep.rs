@@ -50,7 +50,7 @@ async fn a_request_is_withdrawn_when_its_drain_is_called_off_and_not_because_the
         (Some("karpenter"), cordoned(), Mode::All, true),
         (Some("karpenter"), tainted(KARPENTER, ""), Mode::All, false),
         (None, json!({}), Mode::All, false),
-        (None, json!({}), Mode::Drains, true),
+        (None, json!({}), Mode::Drains, false),
     ] {
         let stores = stores(&detached(1), Some(for_drainer(drainer)));
         assert_eq!(

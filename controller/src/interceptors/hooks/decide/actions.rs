@@ -204,7 +204,11 @@ impl<'a> HookRound<'a> {
                 self.enter(&mut slot, Phase::Pending, &message);
                 return self.settle(slot, state);
             }
-            EvictionState::Active(member) if member.request.is_escalated && has_timed_out => {
+            EvictionState::Active(member)
+                if member.request.is_escalated
+                    && has_timed_out
+                    && !self.view.hook.spec.blocks_on_failure() =>
+            {
                 let words = InterceptorOutcome::Continuing.message_prefix();
                 self.complete(member, format!("{words} after an escalation. {message}"));
             }

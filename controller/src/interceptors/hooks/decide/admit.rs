@@ -237,7 +237,7 @@ impl<'a> HookRound<'a> {
     /// The time at which the pod stops waiting for a free slot, and may get one beyond the group's limit. `since` is when the pod
     /// became active.
     ///
-    /// Always `None` if the hook declares a `group` or has `onFailure: Block`. Otherwise the earlier of two times, each of which
+    /// Always `None` if the hook declares a `group` or retries after a failure. Otherwise the earlier of two times, each of which
     /// may be missing. One is when the slots count as stalled, because none has changed for at least the hook's timeout. The
     /// other is the latest time at which the action can start before the request's deadline.
     fn slot_wait_deadline(
@@ -280,7 +280,9 @@ impl<'a> HookRound<'a> {
             .into_iter()
             .flatten()
             .all(|at| self.is_future(at));
-        if let Some(failed_check) = request.failed_check.as_ref().filter(|_| has_time) {
+        if let Some(failed_check) = request.failed_check.as_ref()
+            && (has_time || (request.halfway_to_kill.is_none() && failed_check.cause.outlasts_drainer()))
+        {
             return Some(SlotBlocker::LastCheck(failed_check.clone()));
         }
         if !self.skips_queue(member) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::{MAX_SLOT_MESSAGE_BYTES, Phase, Slot, SlotCause};
 use drydock_client::reason::Reason;
-use drydock_drain::hooks;
+use drydock_drain::pods::start::PodStart;
+use drydock_drain::{hooks, phrases};
 use drydock_machinery::excerpt::cut;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -211,7 +212,8 @@ impl<'a> HookRound<'a> {
     /// expressions have yet to be evaluated for the pod.
     pub(super) fn start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let hook = self.view.hook;
-        if let Some(message) = hooks::without_action(&hook.spec, member.health == MemberHealth::Pending) {
+        let start = PodStart::new(member.health == MemberHealth::Pending, member.is_restarting);
+        if let Some(message) = hooks::without_action(&hook.spec, start) {
             return Some(self.release(slot, member, &message));
         }
         // Do not evaluate `spec.when` again after an earlier call or Job. An attempt that failed halfway may itself have made
@@ -275,8 +277,8 @@ impl<'a> HookRound<'a> {
 
     pub(super) fn succeed(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let message = match &slot.http {
-            Some(http) => format!("POST {} succeeded.", http.path),
-            None => format!("Job {} succeeded.", slot.job),
+            Some(http) => phrases::call_success(&http.path),
+            None => phrases::job_success(&slot.job),
         };
         self.enter(&mut slot, Phase::Evicting, &message);
         self.record_event(&slot.uid, AttemptEvent::Succeeded, &message);

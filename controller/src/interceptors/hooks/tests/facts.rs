@@ -75,13 +75,17 @@ async fn a_closed_pdb_holds_the_job_until_pdbs_are_ignored() {
 }
 
 #[tokio::test]
-async fn an_invalid_hook_that_blocks_holds_the_pod_until_pdbs_are_ignored() {
-    for (after, expected) in [(NOW + 1, false), (NOW, true)] {
+async fn an_invalid_hook_holds_the_pod_until_pdbs_are_ignored_and_under_block_for_longer() {
+    for (policy, after, expected) in [
+        ("Retry", NOW + 1, false),
+        ("Retry", NOW, true),
+        ("Block", NOW, false),
+    ] {
         let mut scene = Scene::new();
         let selector = json!({"matchExpressions": [{"key": "app", "operator": "Resembles"}]});
         scene.hook(
             "db",
-            &json!({"spec": {"podSelector": selector, "onFailure": "Block"}}),
+            &json!({"spec": {"podSelector": selector, "onFailure": policy}}),
         );
         let pod = scene.stores.pods.get("shop", "db-0").unwrap();
         assert!(intercepts(&scene.stores.selectors, &scene.stored("db"), &pod));

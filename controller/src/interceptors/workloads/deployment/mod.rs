@@ -51,8 +51,8 @@ use super::reconciler::{Workload, WorkloadInterceptor, WorkloadPlan};
 use super::write::{WorkloadChange, WorkloadWrite};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
+use crate::cache::pod::declarations::is_named;
 use crate::cache::stores::is_ready;
-use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::last_checks::hand_over::HandOver;
 
 /// How long a pod that has lost its owner waits for a ReplicaSet to adopt it.

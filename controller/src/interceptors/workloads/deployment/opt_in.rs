@@ -8,7 +8,7 @@ use kube::api::ObjectMeta;
 
 use super::deployment_of;
 use crate::cache::pod::Pod;
-use crate::controllers::evictionrequest::interceptors::is_named;
+use crate::cache::pod::declarations::is_named;
 use crate::interceptors::workloads::cluster::WorkloadCaches;
 use crate::interceptors::workloads::objects::Slim;
 

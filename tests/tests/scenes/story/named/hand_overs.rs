@@ -86,7 +86,7 @@ fn unready(app: &'static str, node: usize, seconds: u64) -> Act {
 /// The PDB is met again but allows no disruption, which is enough for an unready pod. It must not wait out its backoff.
 pub(super) fn peer_recovers_after_a_hand_over() -> Story {
     let hook = Hook {
-        blocks: false,
+        retries: false,
         is_patient: false,
         ..ends_readiness("db", Outcome::Hangs)
     };

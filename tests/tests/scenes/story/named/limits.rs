@@ -52,7 +52,7 @@ pub(super) fn starting_pod_waits_after_its_call() -> Story {
     let wait = Hook {
         action: Action::Wait,
         priority: 5000,
-        blocks: false,
+        retries: false,
         ..plain_hook("web1", Outcome::Succeeds)
     };
     let web = App {

@@ -152,7 +152,7 @@ pub(super) fn eviction_is_seen_after_a_hook_would_start() -> Story {
 /// The pod must still be called.
 pub(super) fn slow_calls_use_up_the_timeout_of_a_hook() -> Story {
     let hook = Hook {
-        blocks: false,
+        retries: false,
         is_patient: false,
         ..plain_hook("db0", Outcome::Hangs)
     };

@@ -11,7 +11,7 @@ use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 pub(super) fn hook_times_out_on_the_only_member() -> Story {
     let hook = Hook {
         ends_readiness: true,
-        blocks: false,
+        retries: false,
         is_patient: false,
         ..plain_hook("db0", Outcome::Hangs)
     };

@@ -29,14 +29,14 @@ impl Judge<'_> {
     fn has_let_go(&self, hook: &Hook, pod: &Value, at: Instant) -> bool {
         if hook.action == Action::Wait {
             let is_over = pod["metadata"]["labels"][&hook.name].is_string();
-            return is_over || (!hook.blocks && self.has_waited(pod, at, hook.timeout()));
+            return is_over || (!hook.retries && self.has_waited(pod, at, hook.timeout()));
         }
         let posts = self.trial.posts(pod, hook, revision(pod));
         posts.iter().any(|post| {
             // The timeout counts from the slot, and a fault can come between that and the call.
             let began = self.blind_since(post.at.time) + BLIND;
             let has_ended = post.status == 500 || began + hook.timeout() <= at + ROUNDING;
-            post.status == 200 || (!hook.blocks && has_ended)
+            post.status == 200 || (!hook.retries && has_ended)
         })
     }
 
@@ -105,7 +105,7 @@ impl Judge<'_> {
             .filter(|one| self.unprotected(&one.change.object, one.change.seen).is_some());
         let excess = wanted.saturating_sub(others + passed.count() + hook.slots(members.max(wanted + 1)));
         let excuse = || {
-            let gives_up = hook.group.is_none() && !hook.blocks;
+            let gives_up = hook.group.is_none() && !hook.retries;
             first_of([
                 (self.facts.is_doomed(pod, at), "spot notice"),
                 (self.got_slot_unready(loss), "unready when its hook began"),

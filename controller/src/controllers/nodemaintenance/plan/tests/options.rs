@@ -217,6 +217,25 @@ fn by_default_no_eviction_starts_on_a_node_with_a_pod_or_data_that_would_be_lost
 }
 
 #[test]
+fn a_pod_that_only_its_hook_frees_gets_no_deadline_from_any_drain() {
+    for (options, has_deadline) in [
+        (json!({}), false),
+        (json!({"disposableVolumes": ["other"]}), false),
+        (json!({"disposableVolumes": ["shop/d*"]}), true),
+        (json!({"emptyDirPods": "Evict"}), true),
+    ] {
+        let mut cluster = Cluster::with_options(options.clone());
+        cluster.join(json!({"emptyDirPods": "Evict", "escalation": {"skipInterceptorsAfterSeconds": 0}}));
+        let db = cluster.app("db", &PodType::Default);
+        (db.empty_dirs, db.lift) = (empty_dirs(&["data"]), ProtectionLift::Lifted);
+        cluster.app("web", &PodType::Default);
+        cluster.settle();
+        let deadlines = ["db", "web"].map(|name| cluster.state.requests[name].deadlines.deadline.is_some());
+        assert_eq!(deadlines, [has_deadline, true], "{options}");
+    }
+}
+
+#[test]
 fn a_shutdown_evicts_what_another_drain_of_its_node_protects() {
     let mut cluster = Cluster::with_options(json!({"unmanagedPods": "Block"}));
     cluster.app("bare", &PodType::Default).controller = None;

@@ -74,6 +74,7 @@ fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
             hook: "idle".to_owned(),
             state: message,
             has_failed: false,
+            blocks: false,
         }),
         next: world.now,
     });

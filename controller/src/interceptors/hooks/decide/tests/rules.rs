@@ -303,13 +303,15 @@ fn a_job_that_cannot_be_read_is_not_started_again_and_its_result_counts_later() 
 
 #[test]
 fn after_its_timeout_a_job_that_cannot_be_read_yields_to_continue_an_escalation_and_a_cancellation() {
+    let escalate: Step = |world| world.pod("db-0").member.request.is_escalated = true;
+    let mut blocking = with_unreadable_job("Block");
+    escalate(&mut blocking);
+    blocking.pass(101);
+    blocking.settle();
+    assert!(blocking.passed().is_empty());
     let ends: [(&str, Step, &[&str]); 3] = [
         ("Continue", |_| (), &["db-0"]),
-        (
-            "Block",
-            |world| world.pod("db-0").member.request.is_escalated = true,
-            &["db-0"],
-        ),
+        ("Retry", escalate, &["db-0"]),
         ("Block", |world| world.cancel("db-0"), &[]),
     ];
     for (on_failure, end, passed) in ends {
