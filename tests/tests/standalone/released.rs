@@ -12,16 +12,20 @@
 //! Those of 0.11.0 are from a control plane too: the Lease of a leader whose self-test has no result, and a drain by hostname.
 //! Those of 0.12.0 are from simulated nodes: a rollout with a node that is done, one failed, one acting and one pending; a drain by
 //! the plugin that waits for a hook's Job; and drains from minimal manifests of both versions. The volume lacks its ballast file.
+//! Those of 0.13.0 are from simulated nodes: a drain whose hook and interceptor have completed, a `kubectl drain` that only a PDB
+//! blocks, another that waits for a hook without `onFailure`, and a Lease with a list of opt-ins. That volume has no ballast either.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use drydock_client::evictionhook::{EvictionHook, FailurePolicy};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, NodeRollout, Phase};
+use drydock_drain::blocking::has_succeeded;
 use drydock_drain::history::{History, HookResult, Outcome, WATERMARK_ANNOTATION, Watermark, WorkloadEffect};
 use drydock_drain::maintenance::agent::Agent;
 use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
@@ -30,7 +34,7 @@ use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::node_drain::{Attempts, deadlines};
 use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
-use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
+use drydock_drain::surge::{self, Detachment, MinReplicasRaise, WorkloadList, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
@@ -162,7 +166,7 @@ async fn a_migrated_store_is_recognized_and_served_above_its_old_versions() -> R
 /// The volume was copied while its server ran, so the newest writes are only in the write-ahead log.
 #[tokio::test]
 async fn the_volume_of_a_running_server_is_served() -> Result<()> {
-    for release in ["0.1.1", "0.2.0", "0.12.0"] {
+    for release in ["0.1.1", "0.2.0", "0.12.0", "0.13.0"] {
         let directory = volume_of(release).await?;
         let data = directory.path().display().to_string();
         serves_the_objects(release, &["--data-dir", &data]).await?;
@@ -509,6 +513,51 @@ fn the_history_of_release_0_12_and_its_watermark_are_read() -> Result<()> {
         .collect();
     assert_eq!(harms, [("shop/scratch".to_owned(), WorkloadEffect::Interrupted)]);
     let marks: Value = fixture("0.12.0", "marks.json")?;
+    let text = marks["leases"][1]["metadata"]["annotations"][WATERMARK_ANNOTATION].as_str();
+    let watermark: Watermark = serde_json::from_str(text.context("a watermark")?)?;
+    assert_eq!(Some(watermark.resource_version), stored.metadata.resource_version);
+    Ok(())
+}
+
+#[test]
+fn the_steps_that_release_0_13_completed_have_succeeded_and_its_hooks_keep_their_words() -> Result<()> {
+    let objects: Value = fixture("0.13.0", "objects.json")?;
+    let requests: [EvictionRequest; 3] = serde_json::from_value(objects["evictionrequests"].clone())?;
+    let steps = ["backup.example.com", "saved.hook.drydock", "legacy.hook.drydock"];
+    let successes: Vec<_> = requests
+        .iter()
+        .zip(steps)
+        .map(|(request, step)| has_succeeded(request, step))
+        .collect();
+    assert_eq!(successes, [true, true, false]);
+    let hooks: [EvictionHook; 2] = serde_json::from_value(objects["evictionhooks"].clone())?;
+    assert_eq!(
+        hooks.map(|hook| hook.spec.effective_failure_policy()),
+        [FailurePolicy::Retry, FailurePolicy::Block]
+    );
+    Ok(())
+}
+
+#[test]
+fn the_opt_ins_the_blocked_drain_and_the_history_of_release_0_13_are_read() -> Result<()> {
+    let marks: Value = fixture("0.13.0", "marks.json")?;
+    let lease: Lease = serde_json::from_value(marks["leases"][0].clone())?;
+    let listed = WorkloadList::published(&lease.metadata).context("the list of opt-ins")?;
+    assert_eq!(listed.entries(), ["shop/web", "team-*/*"]);
+
+    let node: Node = serde_json::from_value(marks["nodes"][1].clone())?;
+    let attempts = &Attempts::all(&node, "2027-01-10T07:54:00Z".parse()?)["admin"];
+    assert_eq!(attempts.since, "2027-01-10T07:53:01Z".parse::<Timestamp>()?);
+    assert_eq!(json!(attempts.pod), marks["pods"][0]["metadata"]["uid"]);
+
+    let stored: ConfigMap = fixture("0.13.0", "history.json")?;
+    let history = History::from_data(stored.data.as_ref())?;
+    let drains: Vec<_> = history
+        .drains
+        .iter()
+        .map(|drain| (&*drain.drainer, drain.is_unfinished))
+        .collect();
+    assert_eq!(drains, [("drydock", true), ("kubectl", true), ("kubectl", true)]);
     let text = marks["leases"][1]["metadata"]["annotations"][WATERMARK_ANNOTATION].as_str();
     let watermark: Watermark = serde_json::from_str(text.context("a watermark")?)?;
     assert_eq!(Some(watermark.resource_version), stored.metadata.resource_version);
