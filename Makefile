@@ -303,6 +303,11 @@ simulate: export DRYDOCK_SIMULATOR_RECORD = $(or $(RECORD),$(if $(shell git stat
 simulate: tools ## Plays the drains of the seeds 0 to 999, or SEEDS, in virtual time; SEED repeats and shrinks one
 	@$(CARGO_TEST) --profile $(PROFILE) --test simulator -- seeds_keep_the_rules --ignored --nocapture
 
+.PHONY: simulate-blocking
+simulate-blocking: export DRYDOCK_SIMULATOR_BLOCKING_SEEDS := $(or $(SEEDS),0..2000)
+simulate-blocking: tools ## Tries to evict a pod without its backup, with the seeds 0 to 1999, or SEEDS, in virtual time
+	@$(CARGO_TEST) --profile $(PROFILE) --test simulator -- a_pod_under_block --nocapture
+
 .PHONY: simulate-rollouts
 simulate-rollouts: export DRYDOCK_SIMULATOR_ROLLOUT_SEEDS := $(or $(SEEDS),0..5000)
 simulate-rollouts: tools ## Plays the rollouts of the seeds 0 to 4999, or SEEDS, in virtual time

@@ -300,6 +300,12 @@ async fn a_rollout_evicts_a_declared_cache_and_keeps_a_database_on_an_empty_dir(
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn no_drain_evicts_a_database_before_its_backup_has_succeeded() -> Result<()> {
+    scenario("backup", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_rollout_begins_no_action_after_complete_or_cancel() -> Result<()> {
     scenario("rollout-interventions", 2, &[]).await
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
+use crate::blocking;
 use crate::evictions::Eviction;
 use crate::old_age;
 use crate::rollouts;
@@ -50,6 +51,8 @@ pub(crate) enum Case {
     OldAge,
     /// The rollouts of a seed.
     Rollouts(u64),
+    /// The batch of a seed, with pods whose backups have `onFailure: Block`.
+    Blocking(u64),
     /// Interceptors that are down.
     Silence,
 }
@@ -60,6 +63,9 @@ impl FromStr for Case {
     fn from_str(text: &str) -> Result<Self> {
         if let Some(seed) = text.strip_prefix("rollouts-") {
             return Ok(Self::Rollouts(seed.parse()?));
+        }
+        if let Some(seed) = text.strip_prefix("blocking-") {
+            return Ok(Self::Blocking(seed.parse()?));
         }
         match text.strip_prefix("twins-") {
             Some(seed) => Ok(Self::Twins(seed.parse()?)),
@@ -76,6 +82,7 @@ impl fmt::Display for Case {
             Self::Story(path) => f.write_str(path),
             Self::Twins(seed) => write!(f, "twins-{seed}"),
             Self::Rollouts(seed) => write!(f, "rollouts-{seed}"),
+            Self::Blocking(seed) => write!(f, "blocking-{seed}"),
             Self::OldAge => f.write_str("old-age"),
             Self::Silence => f.write_str("silence"),
         }
@@ -110,6 +117,7 @@ impl Case {
                 .and_then(|seed| seed.parse().ok())
                 .unwrap_or_default(),
             Self::Twins(seed) | Self::Rollouts(seed) => *seed,
+            Self::Blocking(seed) => seed / blocking::BATCH,
             Self::OldAge | Self::Silence => 0,
         }
     }
@@ -120,6 +128,7 @@ impl Case {
             Self::Twins(seed) => return Box::pin(compare(stage, "twin", &Plot::draw(*seed), None)).await,
             Self::OldAge => return Ok((Findings::default(), Box::pin(old_age::live(stage)).await?)),
             Self::Rollouts(seed) => return Box::pin(rollouts::play(stage, *seed)).await,
+            Self::Blocking(seed) => return Box::pin(blocking::play(stage, *seed)).await,
             Self::Silence => return Ok((Findings::default(), Box::pin(silence::last(stage)).await?)),
             Self::Story(path) => path,
         };
@@ -231,6 +240,7 @@ impl Launcher {
     async fn launch(&self, case: &Case, seed: u64) -> Result<Outcome> {
         let values = match case {
             Case::Twins(seed) => Plot::draw(*seed).drainer.chart_values(),
+            Case::Blocking(_) => Drainer::Limited.chart_values(),
             Case::Story(path) if Story::find(path)?.has_defaults() => DEFAULTS,
             Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => {
                 Drainer::Patient.chart_values()

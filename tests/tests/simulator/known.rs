@@ -23,7 +23,7 @@ impl Failure {
             bail!("a line needs a seed, a check and a cause");
         };
         let is_check = match case.parse()? {
-            Case::OldAge | Case::Silence | Case::Rollouts(_) => false,
+            Case::OldAge | Case::Silence | Case::Rollouts(_) | Case::Blocking(_) => false,
             Case::Twins(_) => Check::ALL.iter().any(|one| format!("{one:?}") == rule),
             Case::Story(path) => {
                 ensure!(path.parse::<u64>().is_ok(), "{path} is no seed");

@@ -18,6 +18,7 @@
 
 mod backup;
 mod batch;
+mod blocking;
 mod case;
 mod defaults;
 mod evictions;
@@ -70,6 +71,8 @@ use self::scenes::story::defaults::PREFIX;
 const SEEDS: &str = "DRYDOCK_SIMULATOR_SEEDS";
 /// Those of the search for faults of rollouts.
 const ROLLOUT_SEEDS: &str = "DRYDOCK_SIMULATOR_ROLLOUT_SEEDS";
+/// Those of the search for evictions without a backup.
+const BLOCKING_SEEDS: &str = "DRYDOCK_SIMULATOR_BLOCKING_SEEDS";
 /// One case to print instead of a search.
 const SEED: &str = "DRYDOCK_SIMULATOR_SEED";
 /// The directory in which a search records the [`evictions`].
@@ -121,6 +124,15 @@ async fn rollouts_keep_their_rules_whatever_the_operator_does() -> Result<()> {
     let seeds = std::env::var(ROLLOUT_SEEDS).ok().filter(|text| !text.is_empty());
     let seeds = parse_seeds(seeds.as_deref().unwrap_or("0..40")).context(ROLLOUT_SEEDS)?;
     let cases: Vec<_> = seeds.into_iter().map(Case::Rollouts).collect();
+    search::search(&Launcher::new().await?, &cases, None).await
+}
+
+#[tokio::test]
+async fn a_pod_under_block_leaves_only_after_its_backup() -> Result<()> {
+    let seeds = std::env::var(BLOCKING_SEEDS).ok().filter(|text| !text.is_empty());
+    let seeds = parse_seeds(seeds.as_deref().unwrap_or("0..40")).context(BLOCKING_SEEDS)?;
+    let batches = seeds.chunk_by(|one, next| one / blocking::BATCH == next / blocking::BATCH);
+    let cases: Vec<_> = batches.map(|batch| Case::Blocking(batch[0])).collect();
     search::search(&Launcher::new().await?, &cases, None).await
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
         if let Ok(outcome) = &outcome {
             seconds += outcome.seconds;
             match case {
-                Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => {
+                Case::Story(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) | Case::Blocking(_) => {
                     stories.add(&outcome.tally);
                 }
                 Case::Twins(_) => twins.add(&outcome.tally),
@@ -67,6 +67,8 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
     let mut unused = Vec::new();
     if let Some(Case::Rollouts(_)) = cases.first() {
         unused.extend(stories.unused(&crate::rollouts::Rule::ALL));
+    } else if let Some(Case::Blocking(_)) = cases.first() {
+        unused.extend(stories.unused(&crate::blocking::Rule::ALL));
     } else {
         unused.extend(stories.unused(&DefaultsRule::ALL));
         if cases
@@ -106,7 +108,9 @@ pub(crate) async fn explain(launcher: &Launcher, case: Case) -> Result<()> {
     let outcome = launcher.run(&case).await?;
     let passes = outcome.passes();
     match &case {
-        Case::Twins(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) => println!("{outcome}"),
+        Case::Twins(_) | Case::OldAge | Case::Silence | Case::Rollouts(_) | Case::Blocking(_) => {
+            println!("{outcome}");
+        }
         Case::Story(path) => {
             println!("{}\n{outcome}", Story::find(path)?);
             if !passes {
