@@ -6,6 +6,8 @@ spec:
   podSelector: {matchLabels: {app: train}}
   http: {port: admin, path: /checkpoint}
   timeoutSeconds: 300
+  # All work since the last checkpoint would be lost, so even a managed upgrade has to wait.
+  onFailure: Block
 ---
 # The call is unauthenticated, so only Drydock's controller may reach the port.
 apiVersion: networking.k8s.io/v1

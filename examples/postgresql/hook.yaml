@@ -6,7 +6,8 @@ spec:
   podSelector: {matchLabels: {app: postgres}}
   job: {fromCronJob: handover}
   timeoutSeconds: 600
-  onFailure: Block
+  # At the deadline of a managed upgrade, Patroni fails over to the synchronous standby by itself, and loses no commit.
+  onFailure: Retry
   group:
     maxUnavailable: 1
     last: {matchExpressions: [{key: role, operator: In, values: [primary, master]}]}
