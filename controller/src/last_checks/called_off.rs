@@ -4,7 +4,7 @@
 //! eviction webhook makes the request when the drainer tries to evict the pod. A *surge* starts a pod's replacement before the
 //! pod is evicted.
 
-use drydock_client::evictionhook::{Phase, hook_name};
+use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
 use drydock_drain::hooks::{calls_or_runs_job, slots};
 use drydock_drain::node_drain::drainers::CLUSTER_AUTOSCALER;
@@ -65,6 +65,7 @@ fn has_begun(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
         name == HPA_INTERCEPTOR || (is_application_interceptor(name) && hook_name(name).is_none())
     };
     Detachment::of(&pod.metadata).is_some()
-        || slots.any(|slot| slot.uid == pod.uid() && slot.phase != Phase::Pending)
+        // A hook that `spec.when` has skipped leaves a slot too, but without an attempt.
+        || slots.any(|slot| slot.uid == pod.uid() && slot.attempt.is_some())
         || reports.any(|report| leaves_no_record(&report.name) && report.heartbeat_time.is_some())
 }

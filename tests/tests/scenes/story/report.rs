@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_client::evictionhook::hook_name;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -219,6 +220,25 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
+    /// Whether a hook that selects every pod has declared the task finished. The task's own hook never does that: it only ends by
+    /// its timeout.
+    fn is_handed_over(&self, task: &str, eviction: &Change) -> bool {
+        let requests = self.trial.history.changes("EvictionRequest");
+        let own = requests
+            .iter()
+            .filter(|one| name(&one.object) == uid(&eviction.object) && one.seen <= eviction.seen + BLIND);
+        let mut reports = own.flat_map(|one| {
+            one.object["status"]["interceptors"]
+                .as_array()
+                .into_iter()
+                .flatten()
+        });
+        reports.any(|report| {
+            let hook = report["name"].as_str().and_then(hook_name);
+            hook.is_some_and(|hook| hook != task) && report["completionTime"].is_string()
+        })
+    }
+
     fn task(&self, task: &str) -> Result<()> {
         let (is_named, report) = (!self.rows("interrupted", task).is_empty(), self.report);
         ensure!(
@@ -229,7 +249,10 @@ impl<'a> Audit<'a> {
         match own.find(|change| change.is_deletion()) {
             Some(end) if !has_ended(&end.object) => {
                 let is_running = end.object["status"]["phase"] == "Running";
-                let is_due = is_running && is_eviction(end) && was_drained(self.trial, &end.object);
+                let is_due = is_running
+                    && is_eviction(end)
+                    && was_drained(self.trial, &end.object)
+                    && !self.is_handed_over(task, end);
                 ensure!(
                     is_named || !is_due || self.is_unobserved(end.seen, end.seen),
                     "{task} was evicted, and the report omits it: {report}"
