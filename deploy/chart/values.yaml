@@ -335,12 +335,12 @@ nodeAgent:
   namespace: drydock-node-agent
   # Creates the agent's namespace, and deletes that namespace when you uninstall.
   createNamespace: true
-  # Stops static pods during a drain.
+  # During a drain, stops the static pods that have the annotation evictionrequest.coordination.k8s.io/drain: "true".
   staticPods:
     enabled: false
     # The kubelet's staticPodPath.
     manifestDir: /etc/kubernetes/manifests
-    # Control-plane static pods that the agent stops too, each as NAMESPACE/NAME with the name from its manifest.
+    # Static pods that the agent stops although their manifest has not opted in, each as NAMESPACE/NAME with the name from its manifest.
     controlPlanePods: []
   # Delays a node's shutdown until the node is drained, but no longer than logind's InhibitDelayMaxSec.
   shutdown:

@@ -23,7 +23,7 @@ pub struct Arguments {
     /// The kubelet's staticPodPath. If this flag is set, the agent stops static pods during a drain.
     #[arg(long, group = "duty")]
     pub(crate) static_pod_dir: Option<PathBuf>,
-    /// A control-plane static pod to stop too, by the name in its manifest. May be repeated.
+    /// A static pod to stop although it has not opted in, by the name in its manifest. May be repeated.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = pod, requires = "static_pod_dir")]
     pub(crate) stop_control_plane_pod: Vec<String>,
     /// Delay a shutdown until the node is drained.

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use drydock_drain::pods::scheduling_gate::DRAIN_ANNOTATION;
 use drydock_machinery::codec::yaml;
 use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with};
 use rustix::io::Errno;
@@ -18,24 +19,12 @@ const STOPPED: &str = ".drydock-stopped.";
 /// A stopped manifest whose name another file has taken meanwhile.
 const REPLACED: &str = ".drydock-replaced.";
 const MAX_BYTES: u64 = 256 * 1024;
-/// Parts of the names and images of pods without which the API may be unreachable.
-const CONTROL_PLANE: [&str; 9] = [
-    "apiserver",
-    "etcd",
-    "kube-scheduler",
-    "controller-manager",
-    "konnectivity",
-    "kube-vip",
-    "keepalived",
-    "haproxy",
-    "nginx-proxy",
-];
 
 #[derive(Debug)]
 pub(crate) struct Manifests {
     directory: PathBuf,
     node: String,
-    /// The control-plane pods that may be stopped, as `NAMESPACE/NAME`.
+    /// The pods that may be stopped without an annotation, as `NAMESPACE/NAME`.
     named: Vec<String>,
 }
 
@@ -116,7 +105,8 @@ impl Manifests {
             .collect())
     }
 
-    /// `None` for a file that cannot be read, is no pod, or is protected.
+    /// `None` for a file that cannot be read, is no pod, or has not opted in. Any other pod may be the node's way to the API, and a
+    /// node that reboots without that never starts the agent again.
     fn pod_in(&self, file: &str) -> Option<String> {
         let path = self.directory.join(file);
         fs::metadata(&path)
@@ -127,8 +117,9 @@ impl Manifests {
         let name = text(&manifest, "/metadata/name")?;
         let pod = format!("{namespace}/{name}");
         let is_pod = text(&manifest, "/kind") == Some("Pod") && is_name(namespace) && is_name(name);
-        (is_pod && (!is_control_plane(&manifest) || self.named.contains(&pod)))
-            .then(|| format!("{pod}-{}", self.node))
+        let annotations = manifest.pointer("/metadata/annotations");
+        let has_opted_in = annotations.and_then(|all| all.get(DRAIN_ANNOTATION)?.as_str()) == Some("true");
+        (is_pod && (has_opted_in || self.named.contains(&pod))).then(|| format!("{pod}-{}", self.node))
     }
 }
 
@@ -157,19 +148,6 @@ fn move_without_replacing(from: &Path, to: &Path, moves: &[Move]) -> io::Result<
     })
 }
 
-/// A load balancer or a KMS plugin can have any name, so all of kube-system counts.
-fn is_control_plane(manifest: &Value) -> bool {
-    let containers = manifest.pointer("/spec/containers").and_then(Value::as_array);
-    let images = containers
-        .into_iter()
-        .flatten()
-        .filter_map(|one| text(one, "/image"));
-    let mut names = images.chain(text(manifest, "/metadata/name"));
-    text(manifest, "/metadata/namespace") == Some("kube-system")
-        || text(manifest, "/metadata/labels/tier") == Some("control-plane")
-        || names.any(|name| CONTROL_PLANE.iter().any(|part| name.contains(part)))
-}
-
 fn text<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
     value.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
 }
@@ -186,20 +164,21 @@ mod tests {
         directory
     }
 
+    /// The metadata of a manifest with this value of the annotation.
+    fn annotated(name: &str, value: &str) -> String {
+        format!("metadata: {{name: {name}, annotations: {{{DRAIN_ANNOTATION}: '{value}'}}}}")
+    }
+
     #[test]
-    fn control_plane_pods_are_stopped_only_by_name() {
+    fn a_pod_is_stopped_only_by_its_annotation_or_by_name() {
         let directory = directory(&[
-            ("web", "metadata: {name: web}"),
+            ("web", &annotated("web", "true")),
             ("kms", "metadata: {name: kms, namespace: kube-system}"),
-            ("tier", "metadata: {name: a, labels: {tier: control-plane}}"),
-            ("name", "metadata: {name: etcd, namespace: openshift-etcd}"),
-            (
-                "image",
-                "metadata: {name: lb}, spec: {containers: [{image: 'haproxy:3'}]}",
-            ),
-            (".hidden", "metadata: {name: hidden}"),
+            ("tunnel", "metadata: {name: tunnel}"),
+            ("declined", &annotated("declined", "false")),
+            (".hidden", &annotated("hidden", "true")),
             ("broken", "metadata: ["),
-            ("list", "metadata: {name: 'a,kube-system/etcd'}"),
+            ("list", &annotated("'a,kube-system/etcd'", "true")),
         ]);
         fs::create_dir(directory.path().join("directory")).unwrap();
         let open = |named: &[String]| Manifests::open(directory.path(), "n1", named).unwrap();
@@ -226,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_manifest_that_was_written_meanwhile_is_not_overwritten() {
-        let directory = directory(&[("web", "metadata: {name: web}")]);
+        let directory = directory(&[("web", &annotated("web", "true"))]);
         let manifests = Manifests::open(directory.path(), "n1", &[]).unwrap();
         manifests.stop("web").unwrap();
         assert_eq!(Vec::from_iter(manifests.pods().unwrap()), ["default/web-n1"]);

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use drydock_drain::pods::MIRROR_ANNOTATION;
+use drydock_drain::pods::scheduling_gate::DRAIN_ANNOTATION;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,7 +41,8 @@ impl Machine {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(
             directory.path().join("web.yaml"),
-            "{kind: Pod, metadata: {name: web}}",
+            json!({"kind": "Pod", "metadata": {"name": "web", "annotations": {DRAIN_ANNOTATION: "true"}}})
+                .to_string(),
         )
         .unwrap();
         let api = FakeApi::with(&json!({
@@ -112,6 +114,19 @@ async fn a_pod_returns_after_five_minutes_without_the_api_and_stops_again_with_i
     assert!(machine.runs_pod_after(&agent, 310).await);
     machine.api.set_down(false);
     assert!(!machine.runs_pod_after(&agent, 60).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_pod_returns_even_if_it_has_not_opted_in() {
+    let machine = Machine::new(&json!({}), STATIC_POD_INTERCEPTOR);
+    let file = |name| machine.directory.path().join(name);
+    std::fs::remove_file(file("web.yaml")).unwrap();
+    std::fs::write(
+        file(".drydock-stopped.web.yaml"),
+        "{kind: Pod, metadata: {name: web}}",
+    )
+    .unwrap();
+    assert!(machine.runs_pod_after(&machine.api.agent(), 1).await);
 }
 
 #[tokio::test(start_paused = true)]

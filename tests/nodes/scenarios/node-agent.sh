@@ -56,7 +56,7 @@ on_node n1 chown 999 /var/lib/manifests
 cat >"$CLUSTER/static.yaml" <<'YAML'
 apiVersion: v1
 kind: Pod
-metadata: {name: static, namespace: default}
+metadata: {name: static, namespace: default, annotations: {evictionrequest.coordination.k8s.io/drain: "true"}}
 spec:
   hostNetwork: true
   containers:

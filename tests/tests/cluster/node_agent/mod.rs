@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use drydock_drain::pods::scheduling_gate::DRAIN_ANNOTATION;
 use drydock_tests::clients::{Kubectl, eventually};
 use drydock_tests::cluster::{ControlPlane, helm, own_binaries};
 use serde_json::{Value, json};
@@ -54,9 +55,10 @@ pub(crate) async fn start(plane: &ControlPlane, name: &str, pod: &str, directory
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": app, "namespace": name},
             "spec": {"nodeName": name, "automountServiceAccountToken": false, "containers": [{"name": "main", "image": "main"}]},
         });
+        pod["metadata"]["annotations"] = json!({DRAIN_ANNOTATION: (app == "web").to_string()});
         std::fs::write(directory.join(app), pod.to_string())?;
         pod["metadata"]["name"] = json!(format!("{app}-{name}"));
-        pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
+        pod["metadata"]["annotations"]["kubernetes.io/config.mirror"] = json!("x");
         plane.admin().apply(&pod.to_string()).await?;
     }
     let agent = Command::new(own_binaries().await?.join("drydock-node-agent"))
