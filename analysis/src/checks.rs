@@ -28,9 +28,9 @@ macro_rules! checks {
 // `preflight` sorts findings of the same severity in this order.
 checks! {
     AllReplicas, Annotated, BudgetExhausted, BudgetIgnored, BudgetNever, BudgetNotComputable,
-    BudgetNotObserved, BudgetSelectsNothing, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControllerDown, Cordoned,
-    DaemonSetPod, DataStore, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed, EvictionWebhook,
-    FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
+    BudgetNotObserved, BudgetSelectsNothing, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControlPlane, ControllerDown,
+    Cordoned, DaemonSetPod, DataStore, Deadline, Detached, DoNotDisrupt, EmptyDir, EmptyDirPod, EvictionFailed,
+    EvictionWebhook, FewerReplicas, Finalizers, Finished, Hook, HookFailed, HookGroupExhausted, HookGroupUsedUp, HookJob,
     HookJobPending, HookNotAccepted, HookOrderConflict, HookSlot, HookWithoutBudget, HookWouldFail,
     HostPathData, InterceptorAnnotation, InterceptorFailsClosed, InterceptorRule, InterceptorSilent, InterceptorSkipped,
     InterceptorUnknown, InvalidAnnotation, Job, KubectlRejects, LastEndpoint, LongGracePeriod, MultipleBudgets,

@@ -21,7 +21,7 @@ pub const HELD_LABEL: &str = "nodemaintenance.coordination.k8s.io/held";
 pub const RELEASED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/released";
 /// The annotation of a maintenance that was restored from a backup: the time. Removing it confirms the maintenance.
 pub const RESTORED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/restored";
-/// The annotation that a maintenance gets together with [`RESTORED_ANNOTATION`], and keeps after it is confirmed.
+/// The annotation that a maintenance or a rollout gets together with [`RESTORED_ANNOTATION`], and keeps after it is confirmed.
 pub const WAS_RESTORED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/was-restored";
 /// Reason of a blocker: a pod that Drydock needs stays. It does not count against [`DRAINED`].
 pub const OWN_POD: &str = Reason::OwnPod.as_str();

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::gate::{GATES_GUARD, Gate, GateObjects, GatePrometheus, GateTime, TRIGGER_GUARD};
 pub use self::phase::Phase;
-pub use self::record::{ActionResult, FinishedNode, NodeVersions, OutcomeGroup};
+pub use self::record::{ActionResult, FinishedNode, JobResult, NodeVersions, OutcomeGroup};
 pub use self::status::{
     BlockedReason, Cause, Counts, NodeReason, NodeRolloutStatus, ReadyAtStart, RolloutNode, Workload,
 };
@@ -312,7 +312,8 @@ pub struct JobAction {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub from_cron_job: String,
-    /// Set this if the Job reboots the node. The action then ends when the node has a new boot ID and is ready.
+    /// Set this if the Job reboots the node. The Job must succeed first, and the action ends when the node then has a new
+    /// boot ID and is ready. If the reboot kills the Job's pod, an After gate on the node has to show the success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_reboot: Option<bool>,
 }

@@ -97,7 +97,9 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
     let mut nodes: BTreeMap<String, DrainPodCounts> = BTreeMap::new();
     for name in drain.nodes.iter().copied() {
         nodes.entry(name.to_owned()).or_default();
-        for finding in node_states.findings(name, cluster.capacity.nodes.get(name).copied()) {
+        let node = cluster.capacity.nodes.get(name).copied();
+        let risk = node.and_then(|node| nodes::control_plane_risk(facts, node));
+        for finding in node_states.findings(name, node).into_iter().chain(risk) {
             report.on_node(name, finding);
         }
     }

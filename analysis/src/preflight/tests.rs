@@ -12,6 +12,7 @@ mod advice;
 mod argo;
 mod blocking;
 mod check;
+mod control_plane;
 mod dice;
 mod endpoints;
 mod hooks;

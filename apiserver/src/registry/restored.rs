@@ -30,7 +30,7 @@ pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool
     }
     // Without the second annotation, the controller could notice the same restore, and undo the user's confirmation.
     let lasting =
-        (kind == kinds::nodemaintenance::KIND.kind).then_some(nodemaintenance::WAS_RESTORED_ANNOTATION);
+        (name == nodemaintenance::RESTORED_ANNOTATION).then_some(nodemaintenance::WAS_RESTORED_ANNOTATION);
     if let Some(all) = annotations.as_object_mut() {
         let names = [name].into_iter().chain(lasting);
         all.extend(names.map(|name| (name.to_owned(), json!(time_text(now)))));

@@ -150,7 +150,8 @@ pub struct StartFlags {
     /// Run a Job on each drained node. The Job is created from the template of this suspended CronJob.
     #[arg(long, value_name = "NAMESPACE/CRONJOB", value_parser = job, help_heading = "Action", conflicts_with_all = ["exec", "until"])]
     job: Option<JobAction>,
-    /// Use this if the Job reboots the node. The action then ends when the node has rebooted and is ready.
+    /// Use this if the Job reboots the node. Its script must exit with 0 first, so delay the reboot, or else add an
+    /// --after-gate that only a patched node passes.
     #[arg(long, optional_switch(), help_heading = "Action", requires = "job", conflicts_with_all = ["reboot", "exec", "until"])]
     expect_reboot: Option<bool>,
     /// Run this shell command on your machine for each drained node, with the node's name in $NODE. If the command exits

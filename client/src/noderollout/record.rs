@@ -25,6 +25,16 @@ string_enum! {
     }
 }
 
+string_enum! {
+    /// What the pod of a node's Job has shown.
+    JobResult {
+        /// It has succeeded, and was neither deleted nor evicted.
+        Succeeded = "Succeeded",
+        /// It was killed or evicted, as by a reboot, so its exit code says nothing.
+        Killed = "Killed",
+    }
+}
+
 /// What a node runs, as its kubelet reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

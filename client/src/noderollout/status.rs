@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::phase::Phase;
-use super::record::{ActionResult, FinishedNode, NodeVersions, OutcomeGroup};
+use super::record::{ActionResult, FinishedNode, JobResult, NodeVersions, OutcomeGroup};
 use super::trigger::BreakerStatus;
 use crate::string_enum::string_enum;
 
@@ -82,7 +82,7 @@ string_enum! {
         ActionTimeout = "ActionTimeout",
         /// The external action reported a failure.
         ActionFailed = "ActionFailed",
-        /// Its Job failed or was deleted.
+        /// Its Job failed, was deleted, or left no proof of its success.
         JobFailed = "JobFailed",
         /// It missed `returnSeconds`.
         ReturnTimeout = "ReturnTimeout",
@@ -300,6 +300,14 @@ pub struct RolloutNode {
     /// deleted during its action too, it fails, and the rollout stops.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replacement: bool,
+    /// What the Job's pod has shown, which may be gone after the reboot: Succeeded or, with expectReboot, Killed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_result: Option<JobResult>,
+    /// With expectReboot, a digest of each After gate on the node that was false when the Job was created. Only these gates
+    /// can show that a killed Job has done its work.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub false_gates: Vec<String>,
 }
 
 /// A workload whose pods a drain evicts.

@@ -70,6 +70,11 @@ pub struct BreakerStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub starts: Vec<NodeStart>,
+    /// With until: Deleted, the latest nodes in a row that were already triggered when they joined after a deletion, each
+    /// with the time of its creation. Three trip the breaker, even without spec.breaker.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub triggered_new_nodes: Vec<NodeStart>,
 }
 
 /// When a node started.

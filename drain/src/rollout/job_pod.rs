@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 
 use crate::pods;
+use crate::pods::work::is_lost;
 
 /// How far a pod has come with its work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,6 +67,19 @@ impl PodProgress {
         });
         Self::of(status.phase.as_deref(), &init, &main)
     }
+}
+
+/// Whether a signal or a reboot has ended one of these containers, and none has failed by itself. A sidecar is killed after any
+/// failure, so one killed container is not enough.
+pub fn were_killed<'a>(containers: impl Iterator<Item = &'a ContainerState>) -> bool {
+    /// The exit codes for SIGKILL and SIGTERM.
+    const SIGNALED: [i32; 2] = [137, 143];
+    let failures = containers.filter_map(|state| {
+        let end = state.terminated.as_ref().filter(|end| end.exit_code != 0)?;
+        let is_signaled = SIGNALED.contains(&end.exit_code) && end.reason.as_deref() != Some("OOMKilled");
+        Some(is_signaled || is_lost(state))
+    });
+    failures.min() == Some(true)
 }
 
 #[cfg(test)]

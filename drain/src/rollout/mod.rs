@@ -3,6 +3,7 @@
 mod activity;
 pub mod alerts;
 mod blocked;
+pub mod control_plane;
 mod job_pod;
 pub mod names;
 mod node_metadata;
@@ -17,7 +18,7 @@ mod trigger;
 
 pub use activity::{NodeActivity, UnavailableReason};
 pub use blocked::{BlockedNodes, PdbPod};
-pub use job_pod::PodProgress;
+pub use job_pod::{PodProgress, were_killed};
 pub use node_metadata::RolloutNodeMetadata;
 pub use own_nodes::OwnNodes;
 pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};

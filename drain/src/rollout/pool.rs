@@ -271,13 +271,18 @@ impl<'a> RolloutPool<'a> {
     }
 
     /// The names of the nodes that are skipped, or that the rollout has left drained for good. They do not count against
-    /// `maxUnavailable`, unless they are active in some rollout.
+    /// `maxUnavailable`, unless they are active in some rollout. A skipped node whose Job still works keeps its entry, and with
+    /// that its slot.
     pub fn exempt(&self) -> HashSet<&'a str> {
         let is_retiring = until(self.rollout) == Some(Until::Drained);
         let members = self.members.iter();
         let retired = members.filter(|member| is_retiring && member.phase == Phase::Done);
         let skipped = self.rollout.spec.skipped_nodes.iter().map(String::as_str);
-        retired.map(|member| member.name).chain(skipped).collect()
+        let mut exempt: HashSet<_> = retired.map(|member| member.name).chain(skipped).collect();
+        for entry in entries(self.rollout).iter().filter(|entry| !entry.job.is_empty()) {
+            exempt.remove(entry.name.as_str());
+        }
+        exempt
     }
 
     /// The nodes that count against `maxUnavailable`, by name.

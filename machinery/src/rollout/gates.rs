@@ -113,6 +113,24 @@ impl Gates {
         gates.try_for_each(|(gate, expression)| verdict(&gate.name, expression.evaluate(&[(NODE, node)])))
     }
 
+    /// The expression of each `After` gate on the node that does not pass. Blocks, as [`Expression::evaluate`] does. `None` if
+    /// an evaluation has failed for a cause other than the node's content.
+    pub fn false_after(&self, node: &Value) -> Option<Vec<&str>> {
+        let mut found = Vec::new();
+        for (gate, expression) in self
+            .on_node
+            .iter()
+            .filter(|(gate, _)| gate.when == GateTime::After)
+        {
+            match expression.evaluate(&[(NODE, node)]) {
+                Ok(true) => {}
+                Err(EvaluateError::Failed) => return None,
+                _ => found.push(gate.expression.as_str()),
+            }
+        }
+        Some(found)
+    }
+
     /// Evaluates the named gate on one of its objects. Blocks, as [`Expression::evaluate`] does.
     ///
     /// # Errors

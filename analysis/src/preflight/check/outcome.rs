@@ -218,6 +218,7 @@ impl<'a> OutcomePredictor<'a> {
             | Check::BudgetSelectsNothing
             | Check::BusyPod
             | Check::ClockSkew
+            | Check::ControlPlane
             | Check::ControllerDown
             | Check::Cordoned
             | Check::DaemonSetPod

@@ -8,7 +8,8 @@ use drydock_drain::budgets::EvictionHealth;
 use drydock_drain::placement::claims;
 use drydock_drain::pods::scheduling_gate::GATE;
 use drydock_drain::pods::services::served_ports;
-use drydock_drain::pods::{MIRROR_ANNOTATION, NO_LABELS, busy, pod_fields};
+use drydock_drain::pods::{MIRROR_ANNOTATION, NO_LABELS, busy, is_static, pod_fields};
+use drydock_drain::rollout::control_plane;
 use drydock_drain::surge::{self, DETACHED_KEY};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm};
@@ -43,6 +44,8 @@ pub struct PodSummary {
     pub(crate) ports: Arc<BTreeSet<String>>,
     pub(crate) health: EvictionHealth,
     pub(crate) is_ready: bool,
+    /// Whether it is a static pod that would make a control-plane node unhealthy.
+    pub(crate) is_broken_static_pod: bool,
     pub(crate) is_pending: bool,
     pub(crate) is_gated: bool,
     pub(crate) has_claim: bool,
@@ -171,6 +174,11 @@ impl PodPacker {
             node: pod_fields::node(pod).into(),
             metadata: Arc::clone(&self.last),
             is_terminal: pod_fields::is_terminal(pod),
+            is_broken_static_pod: is_static(&pod.metadata)
+                && control_plane::is_broken(
+                    pod_fields::is_ready(pod),
+                    pod.status.as_ref().and_then(|status| status.phase.as_deref()),
+                ),
             uid: pod_fields::uid(pod).into(),
             created: whole.creation_timestamp.as_ref().map_or_default(|time| time.0),
             priority: priority(pod),

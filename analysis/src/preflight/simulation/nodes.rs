@@ -7,6 +7,7 @@ use drydock_drain::maintenance::node_release::{Mark, release};
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::placement::{Pinned, Placement};
 use drydock_drain::pods::own_pods::{Verdict, verdict};
+use drydock_drain::rollout::{NodeActivity, control_plane};
 use drydock_drain::text::hints::{DOCTOR, REBOOT, hint};
 use drydock_drain::text::shell::quoted;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -47,6 +48,33 @@ pub(crate) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
         ),
     };
     Warns.finding(check, format!("Drydock needs this pod. {message}"))
+}
+
+/// The warning that the control plane cannot do without this node, which is among the nodes to drain.
+pub(crate) fn control_plane_risk(facts: &ClusterFacts, node: &Node) -> Option<Finding> {
+    let cause = control_plane::peers(node, &facts.all_nodes)
+        .into_iter()
+        .find_map(|peer| {
+            let name = peer.metadata.name.as_deref()?;
+            if facts.nodes.iter().any(|drained| drained == name) {
+                return Some(format!("{name} is drained at the same time"));
+            }
+            let maintenances: Vec<_> = facts.maintenances.iter().collect();
+            if let Some(cause) = control_plane::outage(&NodeActivity::of(&[], &maintenances, &[peer]), peer) {
+                return Some(format!("{name} is {cause}"));
+            }
+            let mut pods = facts.all_pods.iter();
+            let broken = pods.find(|pod| pod.is_broken_static_pod && &*pod.node == name)?;
+            Some(format!(
+                "{name} has the unready static pod {}/{}",
+                broken.namespace(),
+                broken.name
+            ))
+        })?;
+    let message = format!(
+        "Control-plane node {cause}. Do not power off or reboot a second one: etcd could lose its quorum."
+    );
+    Some(Warns.finding(Check::ControlPlane, message))
 }
 
 /// What the cluster's NodeMaintenances and Drydock's controller mean for each node.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::{
-    ActionResult, Cause, MAX_LISTED_NODES, MAX_NODE_MESSAGE_BYTES, NodeRolloutStatus, Phase, RolloutNode,
+    ActionResult, Cause, JobResult, MAX_LISTED_NODES, MAX_NODE_MESSAGE_BYTES, NodeRolloutStatus, Phase,
+    RolloutNode,
 };
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::names::{dns_subdomain_errors, label_key_errors};
@@ -125,6 +126,10 @@ fn node_errors(nodes: &[RolloutNode], path: &FieldPath) -> ErrorList {
         }
         errors.extend(phase_error(&node.phase, &path.child("phase")));
         errors.extend(result_error(node.action_result.as_ref(), &path));
+        if let Some(JobResult::Other(other)) = &node.job_result {
+            let path = path.child("jobResult");
+            errors.push(FieldError::not_supported(&path, other.as_str(), JobResult::KNOWN));
+        }
         errors.extend(cause_error(node.cause.as_ref(), &path.child("cause")));
         errors.extend(gate_errors(&node.gate, &path.child("gate")));
         if node.message.len() > MAX_NODE_MESSAGE_BYTES {

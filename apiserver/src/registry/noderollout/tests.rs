@@ -192,6 +192,7 @@ fn every_fault_of_a_trigger_or_breaker_has_its_path() {
             "spec.trigger.expression spec.trigger.forSeconds",
         ),
         (json!({"breaker": {"perSeconds": 60}}), "spec.breaker"),
+        (json!({"breaker": {"resetTime": "2026-01-01T00:00:00Z"}}), ""),
         (
             json!({"breaker": {"maxTriggered": "0%", "maxStarts": 501, "perSeconds": 0}}),
             "spec.breaker.maxTriggered spec.breaker.maxStarts spec.breaker.perSeconds",

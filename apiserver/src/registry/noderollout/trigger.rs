@@ -49,7 +49,8 @@ pub(super) fn validate(spec: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorLi
 
 fn breaker_errors(breaker: &Breaker, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if breaker.max_triggered.is_none() && breaker.max_starts.is_none() {
+    // A breaker can trip without a limit of its own, and then needs only a reset.
+    if breaker.max_triggered.is_none() && breaker.max_starts.is_none() && breaker.reset_time.is_none() {
         errors.push(FieldError::required(path, "must have maxTriggered or maxStarts"));
     }
     if let Err(error) = max_unavailable(breaker.max_triggered.as_ref(), 0) {

@@ -18,8 +18,9 @@ const MAX_SAME_CAUSE: usize = 3;
 const INDENT: usize = 10;
 /// The maximum number of findings that `drain` prints before it starts.
 const MOST_WARNINGS: usize = 20;
-/// The checks whose findings mean that data would be lost, or a workload would be down or short of pods.
-const LOSSES: [Check; 8] = [
+/// The checks whose findings mean that a quorum or data would be lost, or a workload would be down or short of pods.
+const LOSSES: [Check; 9] = [
+    Check::ControlPlane,
     Check::Unmanaged,
     Check::EmptyDir,
     Check::SingleReplica,
@@ -134,6 +135,14 @@ impl PreflightResult {
         match self.count(Severity::Blocks) {
             0 if self.unread.has(UnreadResource::Budgets) => {
                 format!("It is unknown whether a PDB blocks a drain{warnings}.")
+            }
+            0 if self
+                .prediction
+                .findings
+                .iter()
+                .any(|one| one.check == Check::ControlPlane) =>
+            {
+                format!("A drain can finish{limit}, but the control plane could lose its quorum{warnings}.")
             }
             0 if has_losses => {
                 format!("A drain can finish{limit}, but workloads will be down or short of pods{warnings}.")

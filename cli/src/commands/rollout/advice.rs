@@ -487,7 +487,9 @@ impl RolloutAdviser<'_> {
         let mut advice = Vec::new();
         let failed = self.progress.in_phase(Phase::Failed);
         for node in failed
-            .filter(|node| !is_retried(self.rollout, node))
+            .filter(|node| {
+                !is_retried(self.rollout, node) && !self.rollout.spec.skipped_nodes.contains(&node.name)
+            })
             .take(MOST_NODES)
         {
             let name = &node.name;

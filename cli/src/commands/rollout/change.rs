@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::noderollout::{NodeRollout, Phase, Retry};
+use drydock_client::noderollout::{ActionResult, NodeRollout, Phase, Retry};
 use drydock_drain::nodes::NodeSelection;
 use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_retried, uses_exec};
 use drydock_drain::text::times::timestamp;
@@ -117,7 +117,6 @@ pub(super) async fn resume(
 
 /// When the breaker tripped, if it has.
 fn trip_time(rollout: &NodeRollout) -> Option<Timestamp> {
-    rollout.spec.breaker.as_ref()?;
     timestamp(rollout.status.as_ref()?.breaker.as_ref()?.trip_time.as_ref())
 }
 
@@ -307,6 +306,14 @@ async fn note_cordoned(session: &Session, progress: &RolloutProgress, is_include
         .in_phase(Phase::Failed)
         .filter(|node| is_included(&node.name))
     {
+        if !failed.job.is_empty() && failed.action_result == Some(ActionResult::TimedOut) {
+            let status =
+                session.for_same_cluster(&format!("kubectl drydock rollout status {}", progress.name));
+            note(&format!(
+                "If the Job on {} is still working, the rollout waits for its end. See: {status}",
+                failed.name
+            ));
+        }
         let node = read::node(session, &failed.name).await;
         if node.is_ok_and(|node| node_state::recorded_maintenances(&node).contains(&failed.maintenance)) {
             let complete =

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
-use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
+use drydock_client::noderollout::{Gate, GateTime, NodeRollout, Phase};
 use drydock_drain::nodes::reboots;
 use drydock_drain::rollout::{NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_control_plane};
 use drydock_machinery::expression::EvaluateError;
@@ -131,6 +131,7 @@ impl<'a> Preview<'a> {
         let all = [
             self.counts_only_labeled_nodes(),
             self.without_agent(),
+            self.reboots_without_gate(),
             self.faulty_trigger(),
             self.unknown_condition(),
             self.trips_at_once(),
@@ -149,6 +150,16 @@ impl<'a> Preview<'a> {
         (is_by_label && spec.continuous == Some(true)).then(|| {
             "only the nodes that need a reboot count against --max-unavailable, so the rollout can drain one while \
              another node of the pool is down. Instead, select the whole pool with -l, and add --when reboot-required."
+                .to_owned()
+        })
+    }
+
+    fn reboots_without_gate(&self) -> Option<String> {
+        let spec = &self.rollout.spec;
+        let is_proof = |gate: &Gate| gate.when == GateTime::After && gate.is_on_node() && !gate.is_guard();
+        (spec.action.job.as_ref()?.expect_reboot == Some(true) && !spec.gates.iter().any(is_proof)).then(|| {
+            "a node fails if the reboot kills the Job's script. Delay the reboot, as with shutdown -r +1, so that the script \
+             can exit with 0. Or add an --after-gate that only a patched node passes."
                 .to_owned()
         })
     }

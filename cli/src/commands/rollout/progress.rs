@@ -179,7 +179,8 @@ fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
     Some(restored.unwrap_or_else(|| Blocked {
         reason: BlockedReason::Restored.to_string(),
         since: None,
-        message: "The rollout was restored from a backup, and is not confirmed.".to_owned(),
+        message: "The rollout was restored from a backup, and is not confirmed. A node that was done after the backup may get \
+                  its action again.".to_owned(),
     }))
 }
 

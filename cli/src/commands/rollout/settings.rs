@@ -26,10 +26,14 @@ pub(crate) struct Setting {
 pub(crate) fn settings(spec: &NodeRolloutSpec) -> Vec<Setting> {
     let excluded = spec.load_balancers.iter().filter(|one| one.exclude);
     let gates = spec.gates.iter().filter(|one| !one.is_guard());
+    let limits = spec
+        .breaker
+        .iter()
+        .filter(|one| one.max_triggered.is_some() || one.max_starts.is_some());
     spec.trigger
         .iter()
         .map(|one| (TRIGGER, trigger(one)))
-        .chain(spec.breaker.iter().map(|one| ("Breaker", breaker(one))))
+        .chain(limits.map(|one| ("Breaker", breaker(one))))
         .chain(gates.map(|one| ("Gate", gate(one))))
         .chain(excluded.map(|one| ("Traffic", load_balancers(one))))
         .map(|(name, text)| Setting { name, text })

@@ -21,7 +21,8 @@ const BAR: usize = 20;
 /// The width to which the table's `WAITS FOR` cell is cut when it shows a trigger, or the nodes that still match the trigger.
 const WIDEST_TRIGGER: usize = 40;
 
-/// Renders the live screen of a rollout: at most `rows` lines, each at most `columns` wide.
+/// Renders the live screen of a rollout: at most `rows` lines, each at most `columns` wide. Without a limit on rows, messages
+/// are not cut, since they may end in a remedy or a command.
 pub(crate) fn screen(
     progress: &RolloutProgress,
     now: Timestamp,
@@ -29,7 +30,8 @@ pub(crate) fn screen(
     colour: Colour,
 ) -> Vec<String> {
     let line = |style, text: &str| colour.paint(style, &cut(text, columns));
-    let quote = |text: &str| (!text.is_empty()).then(|| cut(&format!("      | {text}"), columns));
+    let quoted_width = if rows == usize::MAX { usize::MAX } else { columns };
+    let quote = |text: &str| (!text.is_empty()).then(|| cut(&format!("      | {text}"), quoted_width));
     let mut heading = format!(
         "{} ({}, created {} ago)",
         progress.name,

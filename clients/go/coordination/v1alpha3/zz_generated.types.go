@@ -55,6 +55,9 @@ type BreakerStatus struct {
 	// The nodes that count against maxStarts, each with the time of its last start.
 	// +listType=atomic
 	Starts []NodeStart `json:"starts,omitempty"`
+	// With until: Deleted, the latest nodes in a row that were already triggered when they joined after a deletion, each with the time of its creation. Three trip the breaker, even without spec.breaker.
+	// +listType=atomic
+	TriggeredNewNodes []TriggeredNewNodes `json:"triggeredNewNodes,omitempty"`
 	// When the breaker tripped. While this field is set, the rollout starts no further node.
 	TripTime *metav1.Time `json:"tripTime,omitempty"`
 }
@@ -427,7 +430,7 @@ type InterceptorStatus struct {
 }
 
 type JobAction struct {
-	// Set this if the Job reboots the node. The action then ends when the node has a new boot ID and is ready.
+	// Set this if the Job reboots the node. The Job must succeed first, and the action ends when the node then has a new boot ID and is ready. If the reboot kills the Job's pod, an After gate on the node has to show the success.
 	ExpectReboot *bool `json:"expectReboot,omitempty"`
 	// The name of a suspended CronJob, from whose job template each Job is created. If that template changes during the rollout, the rollout starts no further node.
 	FromCronJob string `json:"fromCronJob"`
@@ -775,12 +778,17 @@ type RolloutNode struct {
 	Cause string `json:"cause,omitempty"`
 	// When the node's drain ended.
 	DrainEndTime *metav1.Time `json:"drainEndTime,omitempty"`
+	// With expectReboot, a digest of each After gate on the node that was false when the Job was created. Only these gates can show that a killed Job has done its work.
+	// +listType=atomic
+	FalseGates []string `json:"falseGates,omitempty"`
 	// The name of the gate that does not pass, while the node's reason is Gate.
 	Gate string `json:"gate,omitempty"`
 	// True if this node of a continuous rollout may replace a node that was deleted during its action. If this node is deleted during its action too, it fails, and the rollout stops.
 	IsReplacement *bool `json:"isReplacement,omitempty"`
 	// The name of the node's Job.
 	Job string `json:"job,omitempty"`
+	// What the Job's pod has shown, which may be gone after the reboot: Succeeded or, with expectReboot, Killed.
+	JobResult string `json:"jobResult,omitempty"`
 	// The UID of the Job, once it exists. If the Job is deleted, the rollout does not create it again.
 	JobUID string `json:"jobUID,omitempty"`
 	// The name of the node's NodeMaintenance.
@@ -843,6 +851,13 @@ type Trigger struct {
 	Expression string `json:"expression"`
 	// How many seconds the expression must stay true before the node's drain starts. Defaults to 0.
 	ForSeconds *int32 `json:"forSeconds,omitempty"`
+}
+
+type TriggeredNewNodes struct {
+	// The name of the node.
+	Name string `json:"name"`
+	// When the node started.
+	Time *metav1.Time `json:"time,omitempty"`
 }
 
 type Window struct {

@@ -20,7 +20,7 @@ use drydock_drain::pods::start::{PodStart, has_run};
 use drydock_drain::pods::work::{ContainerActivity, is_lost, stuck_reason};
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::requests::taints;
-use drydock_drain::rollout::PodProgress;
+use drydock_drain::rollout::{PodProgress, were_killed};
 use drydock_drain::surge::{DETACHED_KEY, WORKLOAD_ANNOTATIONS, balance, deletion_cost, is_start_failure};
 use drydock_drain::text::times::plausible;
 use drydock_machinery::excerpt;
@@ -358,6 +358,7 @@ pub struct InterceptorReference {
 /// The fields of `status` that controllers read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "SentStatus")]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodStatus {
     /// Pending, Running, Succeeded, Failed or Unknown.
     pub phase: Option<String>,
@@ -378,6 +379,8 @@ pub struct PodStatus {
     pub has_lost_container: bool,
     /// Whether the pod is Pending, and whether it has run before.
     pub start: PodStart,
+    /// Whether its containers [`were_killed`].
+    pub was_killed: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub stuck_reason: Option<Box<str>>,
     /// Whether its containers are running, starting or stuck.
@@ -433,6 +436,7 @@ impl From<SentStatus> for PodStatus {
             has_failing_container: has_start_failure(&main),
             has_failing_init_container: has_start_failure(&init),
             has_lost_container: init.iter().chain(&main).any(|state| is_lost(state)),
+            was_killed: were_killed(init.iter().chain(&main).copied()),
             stuck_reason: init
                 .iter()
                 .chain(&main)

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use drydock_client::metadata::Lean;
-use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED_ANNOTATION, WAS_RESTORED_ANNOTATION};
 use drydock_client::noderollout::NodeRollout;
 use drydock_connect::objects::Api;
 use futures_util::{StreamExt, stream};
@@ -158,6 +158,13 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
             let rollouts: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
             let version = &rollout.metadata.resource_version;
             let patch = json!({"metadata": {"resourceVersion": version, "finalizers": finalizers}});
+            merge_patch(&rollouts, name_of(rollout), &patch).await.map(drop)
+        }
+        Write::MarkRestored(time) => {
+            let rollouts: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
+            let (version, time) = (&rollout.metadata.resource_version, time.to_string());
+            let annotations = json!({RESTORED_ANNOTATION: time, WAS_RESTORED_ANNOTATION: time});
+            let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
             merge_patch(&rollouts, name_of(rollout), &patch).await.map(drop)
         }
         Write::CreateMaintenance(child) => {

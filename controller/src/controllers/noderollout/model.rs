@@ -29,6 +29,7 @@ use super::surges::SurgePredictor;
 use super::workloads::{WorkloadKey, WorkloadPodCounts};
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
+use crate::controllers::jobs;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::lookups::PodInterception;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
@@ -240,6 +241,8 @@ pub(crate) struct NodeDetails {
     pub ready_since: Option<Timestamp>,
     /// The first gate that the node fails, by the rollout's UID and the gate's `when`.
     pub closed_gates: HashMap<(String, GateTime), Explanation>,
+    /// By the rollout's UID, the [`gate_digest`] of each `After` gate that the node fails. A rollout is missing if that is unknown.
+    pub false_gates: HashMap<String, Vec<String>>,
     /// The result of each rollout's trigger on the node.
     pub triggers: Vec<TriggerEvaluation>,
 }
@@ -271,9 +274,12 @@ impl NodeDetails {
         gates: impl IntoIterator<Item = (&'a str, &'a Result<Gates, String>)>,
         triggers: &TriggerEvaluator,
     ) -> Self {
-        let mut closed_gates = HashMap::new();
+        let (mut closed_gates, mut false_gates) = (HashMap::new(), HashMap::new());
         let value = LazyCell::new(|| json!(node));
         for (uid, gates) in gates {
+            if let Some(found) = gates.as_ref().ok().and_then(|gates| gates.false_after(&value)) {
+                false_gates.insert(uid.to_owned(), found.into_iter().map(gate_digest).collect());
+            }
             for when in [GateTime::Before, GateTime::After] {
                 let cause = match gates {
                     Ok(gates) => {
@@ -296,9 +302,16 @@ impl NodeDetails {
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
             closed_gates,
+            false_gates,
             triggers: triggers.evaluate(node, || &*value),
         }
     }
+}
+
+/// Identifies a gate by its expression, since a gate can be edited and keep its name.
+pub(crate) fn gate_digest(expression: &str) -> String {
+    const LENGTH: usize = 8;
+    jobs::hex_digest(expression).chars().take(LENGTH).collect()
 }
 
 /// A version as a kubelet reports it, cut and cleaned so that no node can make the rollout's status too large.
@@ -347,6 +360,8 @@ pub(crate) struct RolloutPlan<'a> {
 pub(crate) enum Write {
     /// Replaces the rollout's finalizers.
     Finalizers(Vec<String>),
+    /// Annotates the rollout as restored at this time.
+    MarkRestored(Timestamp),
     CreateMaintenance(Box<NodeMaintenance>),
     /// Deletes a maintenance. The nodemaintenance controller completes it before it is gone.
     DeleteMaintenance {

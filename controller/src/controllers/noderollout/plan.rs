@@ -18,7 +18,8 @@
 //! - An action begins only on a drained node. The rollout withdraws a Job or a reboot request that could begin on another, and
 //!   keeps the node's slot until it is certain that the action has not begun.
 //! - A node is done only if its entry says that its action has begun and succeeded. Only the module `begin` decides when an action
-//!   has begun.
+//!   has begun, and only the module `proof` whether a Job has succeeded.
+//! - A Job is deleted only if a live read shows no working pod. Its node keeps its entry until all its pods have ended.
 //! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
 //! - A done node is dropped from the status, to keep the status small, but only after its Node object is annotated as done or is
 //!   deleted.
@@ -42,6 +43,7 @@ mod queue;
 mod quorum;
 mod record;
 mod report;
+mod restore;
 #[cfg(test)]
 mod tests;
 mod trigger;
@@ -49,7 +51,6 @@ mod trigger;
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
-use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, RolloutPool, entries, is_complete, is_deleting, is_finished, is_restored,
     node_to_verify,
@@ -65,7 +66,7 @@ use self::limits::Limits;
 use self::pass::{NeedsRead, PlannerPass};
 use self::phases::advance;
 use self::report::Report;
-use super::children::{template_hash, uid_of};
+use super::children::{name_of, template_hash, uid_of};
 use super::model::{Cluster, LiveReads, Plan, RolloutPlan, Write};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::events::EventContent;
@@ -152,15 +153,7 @@ fn run<'a>(
         plan.writes.push(write);
         return plan;
     }
-    // The maintenance controller is about to annotate the rollout. A step could delete the maintenance that shows the restore.
-    let seems_restored = entries(rollout).iter().any(|entry| {
-        let attempt = attempt::NodeAttempt::cached(pass, pool, entry);
-        attempt
-            .child
-            .is_some_and(|child| returned_node(child, |_| attempt.node).is_some())
-    });
-    if seems_restored && !is_restored(rollout) && !is_deleting(rollout) {
-        pass.poll(1);
+    if let Some(plan) = after_restore(pass, pool, verified) {
         return plan;
     }
     let names = entries(rollout)
@@ -229,6 +222,56 @@ fn run<'a>(
     plan
 }
 
+/// The plan of a rollout that must take no step, because its nodes show that it was restored; `None` for any other. A step could
+/// delete the maintenance that shows the restore, or forget which nodes are done.
+fn after_restore<'a>(
+    pass: &PlannerPass<'a>,
+    pool: &'a RolloutPool<'a>,
+    verified: &mut HashMap<String, &'a str>,
+) -> Option<RolloutPlan<'a>> {
+    let (rollout, mut plan) = (pool.rollout, unchanged(pool.rollout));
+    if is_deleting(rollout) {
+        return None;
+    }
+    if !is_restored(rollout) && restore::has_returned_node(pass, pool) {
+        pass.poll(1);
+        return Some(plan);
+    }
+    let unmarked = restore::unmarked_nodes(pass, pool);
+    let first = unmarked.first()?;
+    if !restore::is_known(pool) {
+        pass.poll(1);
+        if restore::is_unmarked(pass, pool, first) {
+            let note = format!(
+                "The status calls node {} done, but the node is not annotated as done. Drydock concludes that a backup was \
+                 restored, and waits for you to confirm or delete the rollout.",
+                name_of(*first)
+            );
+            plan.events
+                .push(EventContent::warning("RestoreNoticed", "Stop", note));
+            plan.writes.push(Write::MarkRestored(whole_seconds(pass.now).0));
+        }
+    } else if is_restored(rollout) {
+        let mut status = stored_status(rollout);
+        Report {
+            rollout,
+            status: &mut status,
+            events: &mut plan.events,
+            now: pass.now,
+        }
+        .running(None, None);
+        plan.status = Some(status).filter(|status| rollout.status.as_ref() != Some(status));
+    } else {
+        pass.poll(1);
+        verified.extend(
+            unmarked
+                .iter()
+                .map(|node| (name_of(*node).to_owned(), uid_of(rollout))),
+        );
+    }
+    Some(plan)
+}
+
 /// Chooses the waiting nodes to start, or none if the rollout's circuit breaker (`spec.breaker`) has tripped. Also updates the
 /// breaker's state in `status`.
 fn start_nodes<'a>(
@@ -240,19 +283,16 @@ fn start_nodes<'a>(
 ) -> Result<StartDecision, NeedsRead> {
     let triggers = trigger::collect_results(pass, pool)?;
     let mut breaker = BreakerState::of(pass, pool.rollout);
-    if let Some(breaker) = &mut breaker {
-        breaker.count_triggered(pool, &triggers);
-    }
-    let mut decision = if breaker.as_ref().is_some_and(BreakerState::is_tripped) {
+    breaker.count_triggered(pool, &triggers);
+    breaker.count_new_nodes(pass, pool);
+    let mut decision = if breaker.is_tripped() {
         StartDecision::default()
     } else {
         admit::admit(pass, limits, pool, &status.nodes)?
     };
-    if let Some(breaker) = &mut breaker {
-        breaker.count_starts(&mut decision.starts);
-        events.extend(breaker.event());
-    }
-    status.breaker = breaker.and_then(BreakerState::into_status);
+    breaker.count_starts(&mut decision.starts);
+    events.extend(breaker.event());
+    status.breaker = breaker.into_status();
     if decision.obstacle.is_none() && status.nodes.is_empty() && decision.starts.is_empty() {
         decision.obstacle = trigger::obstacle(pass, pool, &triggers);
     }

@@ -93,3 +93,47 @@ async fn a_restored_volume_drains_no_node_again_until_that_is_confirmed() -> Res
     by_hand.remove().await?;
     rolled.remove().await
 }
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_restored_volume_repeats_no_action_of_a_rollout_that_waited() -> Result<()> {
+    let cluster = Cluster::exclusive().await?;
+    let scope = cluster.scope("snapshot-waiting").await?;
+    for name in ["waiting-1", "waiting-2"] {
+        scope.add_node(node(name)).await?;
+    }
+    let pool = path_of(&scope.create(rollout(&scope.name, &scope.name)).await?);
+    let finish = async |node: &str, is_paused: bool| -> Result<()> {
+        let acting = scope
+            .until(&pool, |it| it["status"]["nodes"][0]["phase"] == "Acting")
+            .await?;
+        let entry = &acting["status"]["nodes"][0];
+        ensure!(entry["name"] == node, "{entry}");
+        scope.patch(&pool, json!({"spec": {"paused": is_paused}})).await?;
+        let child = scope.path(
+            "NodeMaintenance",
+            entry["maintenance"].as_str().unwrap_or_default(),
+        );
+        scope
+            .patch(&child, json!({"spec": {"stage": "Complete"}}))
+            .await
+            .map(drop)
+    };
+    finish("waiting-1", true).await?;
+    scope.until(&pool, |it| is_blocked_by(it, "Paused")).await?;
+
+    offline(&cluster, r#"cp -a "$1" "$1.snapshot""#).await?;
+    scope.patch(&pool, json!({"spec": {"paused": false}})).await?;
+    finish("waiting-2", false).await?;
+    scope.becomes(&pool, "Complete").await?;
+    offline(&cluster, r#"rm -r "$1" && mv "$1.snapshot" "$1""#).await?;
+
+    scope.until(&pool, |it| is_blocked_by(it, "Restored")).await?;
+    let confirmation =
+        json!({"metadata": {"annotations": {RESTORED_ANNOTATION: null}}, "spec": {"paused": false}});
+    scope.patch(&pool, confirmation).await?;
+    finish("waiting-2", false).await?;
+    let complete = scope.becomes(&pool, "Complete").await?;
+    ensure!(complete["status"]["counts"]["done"] == 2, "{complete}");
+    scope.remove().await
+}

@@ -83,6 +83,7 @@ async fn mark_rollout(context: &Context, maintenance: &NodeMaintenance, now: &st
         return Ok(());
     }
     // The precondition is the UID. A resource version would lose against the status writes of the rollout that is to be stopped.
-    let patch = json!({"metadata": {"uid": uid, "annotations": {RESTORED_ANNOTATION: now}}});
+    let annotations = json!({RESTORED_ANNOTATION: now, WAS_RESTORED_ANNOTATION: now});
+    let patch = json!({"metadata": {"uid": uid, "annotations": annotations}});
     merge_patch(&rollouts, name, &patch).await.map(drop)
 }

@@ -24,6 +24,7 @@ use kube::ResourceExt;
 
 use super::limits::{Limits, StartObstacle};
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
+use super::phases::job_run::unfinished_pod;
 use super::protected::{self, ProtectedNodes};
 use super::queue::Queue;
 use super::quorum::QuorumChecks;
@@ -33,7 +34,7 @@ use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::{child_name, name_of, uid_of};
-use crate::controllers::noderollout::model::Explanation;
+use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED};
 use crate::runtime::conditions::whole_seconds;
 
@@ -315,6 +316,18 @@ fn check(
             format!("Node {name} is {other}.").into(),
         );
     }
+    let pods = rollout
+        .spec
+        .action
+        .job
+        .iter()
+        .flat_map(|_| pass.index.pods_on(name));
+    if let Some(message) = unfinished_pod(rollout, pods.collect::<Vec<_>>().iter().map(|pod| &**pod)) {
+        return obstacle(
+            BlockedReason::NodeFailed,
+            format!("Node {name} waits for its earlier Job. {message}").into(),
+        );
+    }
     if let Err((reason, explanation)) = limits.check(pool, node) {
         return obstacle(reason, explanation);
     }
@@ -404,7 +417,8 @@ fn start<'a>(
         && node.labels() == cached.labels()
         && !RolloutNodeMetadata::is_done(node, uid_of(rollout))
         && limits.activity.unavailable(node) == limits.activity.unavailable(cached)
-        && other_maintenance(limits, rollout, member, node).is_none();
+        && other_maintenance(limits, rollout, member, node).is_none()
+        && unfinished_pod(rollout, pass.pods(&PodScope::OnNode(member.name.to_owned()))?).is_none();
     // The start time identifies an attempt, so a retry must start at least a second after the start of the failed attempt.
     let earliest = member
         .entry

@@ -50,7 +50,7 @@ pub(super) fn update<'a>(
     let mut still_triggered = Vec::new();
     let mut names = Vec::new();
     if let Some(done_keys) = index.done_keys(rollout) {
-        let done = done_nodes(&index.cluster.nodes, pool, steps, done_keys);
+        let done = done_nodes(index, pool, steps);
         counts.done = as_count(done.len());
         names.extend(done.iter().map(|node| name_of(*node)));
         let triggered = done
@@ -93,13 +93,7 @@ pub(super) fn update<'a>(
 }
 
 /// The nodes that a continuous rollout has finished at least once, unless they are in another phase now.
-fn done_nodes<'a>(
-    nodes: &[&'a Node],
-    pool: &RolloutPool<'_>,
-    steps: &[Step],
-    done_keys: &ContinuousDoneKeys,
-) -> Vec<&'a Node> {
-    let uid = uid_of(pool.rollout);
+fn done_nodes<'a>(index: &Index<'a>, pool: &RolloutPool<'_>, steps: &[Step]) -> Vec<&'a Node> {
     let waiting = pool
         .members
         .iter()
@@ -112,11 +106,9 @@ fn done_nodes<'a>(
     // Also count a node whose trigger annotation records a past action. Release 0.2 removed a node's done annotation once the
     // trigger was false, and left only this record.
     let was_done = |node: &Node| {
-        RolloutNodeMetadata::is_done(node, uid)
-            || RolloutNodeMetadata::is_done(node, &done_keys.earlier)
-            || TriggerRecord::has_action(node, uid)
+        index.is_marked(pool.rollout, node) || TriggerRecord::has_action(node, uid_of(pool.rollout))
     };
-    let nodes = nodes.iter().copied();
+    let nodes = index.cluster.nodes.iter().copied();
     nodes
         .filter(|node| was_done(node) && !elsewhere.contains(name_of(*node)))
         .collect()

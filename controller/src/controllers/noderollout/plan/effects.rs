@@ -17,7 +17,7 @@ use serde_json::json;
 use super::attempt::NodeAttempt;
 use super::pass::{NeedsRead, PlannerPass};
 use super::phases::job_run::JobRun;
-use super::phases::{job, reinstall};
+use super::phases::{job, proof, reinstall};
 use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 use crate::controllers::noderollout::template;
@@ -94,12 +94,20 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     writes
 }
 
+/// Whether the rollout has no more use for the entry's Job, although the node is not done.
+fn is_given_up(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
+    if entry.phase != Phase::Failed {
+        return is_restored(rollout);
+    }
+    is_retried(rollout, entry) || is_deleting(rollout) || rollout.spec.skipped_nodes.contains(&entry.name)
+}
+
 /// The deletion of the node's Job, if that Job must not start a pod.
 fn withdraw_job(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let entry = &attempt.entry;
     // In the phase Acting, the status has to drop the Job's UID first. Otherwise the deletion would look like somebody else's.
     let is_due = entry.phase != Phase::Acting || entry.job_uid.is_empty();
-    let is_due = is_due && !is_retried(attempt.rollout, entry);
+    let is_due = is_due && !is_given_up(attempt.rollout, entry);
     let Some(action) = attempt.rollout.spec.action.job.as_ref().filter(|_| is_due) else {
         return Ok(None);
     };
@@ -128,6 +136,11 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
             || jobs.iter().any(|job| name_of(job) == entry.job);
         if exists || confirmed_drain(attempt)?.is_none() || !JobRun::live(attempt)?.is_empty() {
             return Ok(None);
+        }
+        // The stored status has to say which gates are false at this moment.
+        let node = pass.node(&entry.name)?.ok_or(NeedsRead)?;
+        if proof::false_gates(attempt, node)? != entry.false_gates {
+            return Err(NeedsRead);
         }
         let (template, labels) = (pass.template(rollout)?.ok(), pass.index.cluster.labels);
         let job = template
@@ -203,8 +216,8 @@ fn delete(child: &NodeMaintenance) -> Option<Write> {
         })
 }
 
-/// Deletes the completed maintenances of nodes that have left the status, and the rollout's Jobs that no entry names. Returns
-/// whether none is left.
+/// Deletes the completed maintenances of nodes that have left the status, and the rollout's Jobs that no entry needs, unless
+/// a pod of theirs works. Returns whether none is left.
 ///
 /// A maintenance that is not completed is kept, so that its node stays cordoned. That is meant for a retired node
 /// (`until: Drained`), for a failed node that was skipped, and for a failed node of a deleted rollout.
@@ -226,13 +239,17 @@ pub(super) fn delete_leftovers(
         let Ok(jobs) = pass.jobs(rollout) else {
             return false;
         };
-        // Delete a failed node's Job as soon as a retry is asked for. Its pod may fill the quota that the retry's dry run needs.
-        let current = entries.iter().filter(|one| !is_retried(rollout, one));
+        // Do not wait for a retry to start. The old Job's pod may fill the quota that the retry's dry run needs.
+        let current = entries.iter().filter(|one| !is_given_up(rollout, one));
         let current: HashSet<&str> = current.map(|one| one.job.as_str()).collect();
         // If the controller may not list Jobs, assume that there are none. Otherwise the rollout could never finish.
         for job in jobs.iter().flatten() {
             if !current.contains(name_of(job)) && job.metadata.deletion_timestamp.is_none() {
                 is_clean = false;
+                if !JobRun::of_job(pass, job).is_ok_and(|run| !run.works_on()) {
+                    pass.poll(job::JOB_POLL);
+                    continue;
+                }
                 writes.push(Write::DeleteJob {
                     namespace: action.namespace.clone(),
                     name: name_of(job).to_owned(),

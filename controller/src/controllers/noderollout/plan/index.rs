@@ -9,7 +9,8 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_drain::plan::{DrainRules, PodTreatment, Protection};
 use drydock_drain::pods;
 use drydock_drain::rollout::{
-    LastPods, NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_complete, waits_for_busy_pods,
+    LastPods, NodeActivity, OwnNodes, PostponedNodes, RolloutNodeMetadata, RolloutPool, is_complete,
+    waits_for_busy_pods,
 };
 use drydock_machinery::rollout::child_spec;
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
@@ -152,6 +153,13 @@ impl<'a> Index<'a> {
     /// The extra endings for the keys of the rollout's done annotations; `None` unless the rollout is continuous.
     pub(super) fn done_keys(&self, rollout: &'a NodeRollout) -> Option<&ContinuousDoneKeys> {
         self.done_keys.get(&RolloutUid(uid_of(rollout)))
+    }
+
+    /// Whether the node is annotated as done by the rollout, now or earlier.
+    pub(super) fn is_marked(&self, rollout: &NodeRollout, node: &Node) -> bool {
+        let keys = self.done_keys.get(&RolloutUid(uid_of(rollout)));
+        RolloutNodeMetadata::is_done(node, uid_of(rollout))
+            || keys.is_some_and(|keys| RolloutNodeMetadata::is_done(node, &keys.earlier))
     }
 
     /// The cached pods of a node.

@@ -9,12 +9,11 @@ use k8s_openapi::api::batch::v1::Job;
 use super::attempt::is_drained;
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::phases::job::JOB_POLL;
-use super::phases::job_run::{JobRun, has_ended};
+use super::phases::job_run::{JobRun, has_ended, job_node};
 use super::quorum::QuorumChecks;
 use crate::controllers::nodemaintenance::rollout_jobs;
 use crate::controllers::noderollout::children::{is_ended, name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::job_pods::JobScope;
-use crate::controllers::noderollout::model::PodScope;
 
 /// How many lists of Jobs a round makes at most because of the labels of pods, which any tenant can set.
 const MAX_POD_SCOPES: usize = 16;
@@ -23,14 +22,13 @@ const MAX_POD_SCOPES: usize = 16;
 pub(super) fn jobs_to_withdraw<'a>(pass: &PlannerPass<'a>) -> Vec<(&'a str, &'a str)> {
     let mut withdrawn = Vec::new();
     for scope in scopes(pass) {
-        let rollout = scope.rollout.clone();
         let Ok(Ok(jobs)) = pass.jobs_in(scope) else {
             continue;
         };
         for job in jobs {
             if !has_ended(job) && job.metadata.deletion_timestamp.is_none() {
                 pass.poll(JOB_POLL);
-                if must_withdraw(pass, &rollout, job) == Ok(true) {
+                if must_withdraw(pass, job) == Ok(true) {
                     withdrawn.push((
                         job.metadata.namespace.as_deref().unwrap_or_default(),
                         name_of(job),
@@ -62,14 +60,13 @@ fn scopes(pass: &PlannerPass<'_>) -> BTreeSet<JobScope> {
     of_maintenances.filter(is_orphaned).chain(of_pods).collect()
 }
 
-fn must_withdraw(pass: &PlannerPass<'_>, rollout: &str, job: &Job) -> Result<bool, NeedsRead> {
-    let pod = job.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
-    let Some(name) = pod.and_then(|pod| pod.node_name.as_ref()) else {
+fn must_withdraw(pass: &PlannerPass<'_>, job: &Job) -> Result<bool, NeedsRead> {
+    let Some(name) = job_node(job) else {
         return Ok(false);
     };
     // A Job has the name of the maintenance that has drained its node.
     let (node, child) = (pass.node(name), pass.maintenance(name_of(job)));
-    let run = JobRun::of(pass.pods(&PodScope::OnNode(name.clone()))?, rollout, name_of(job));
+    let run = JobRun::of_job(pass, job)?;
     let (node, child) = (node?, child?);
     let may_start = match node.filter(|_| is_drained(node, child)) {
         None => false,

@@ -7,7 +7,8 @@
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;
 use drydock_drain::rollout::{
-    NodeActivity, RolloutPool, UnavailableReason, entries, holds_slot, is_control_plane, node_to_verify,
+    NodeActivity, RolloutPool, UnavailableReason, control_plane, entries, holds_slot, is_control_plane,
+    node_to_verify,
 };
 use k8s_openapi::api::core::v1::Node;
 
@@ -58,19 +59,14 @@ impl QuorumChecks<'_> {
         self.pool.is_some_and(|pool| pool.exempt().contains(node))
     }
 
-    /// Why another node may be down now or soon; `None` if it is up. A cordon alone does not count, because some clusters keep
-    /// their control plane cordoned. Nor does a maintenance on a node that this rollout has skipped or retired
-    /// (`until: Drained`).
+    /// Why another node may be down now or soon; `None` if it is up. A maintenance does not count on a node that this rollout has
+    /// skipped or retired (`until: Drained`).
     fn outage(&self, other: &Node) -> Option<UnavailableReason<'_>> {
-        match self.activity.unavailable(other)? {
-            UnavailableReason::Cordoned => None,
-            UnavailableReason::Maintenance if self.is_exempt(name_of(other)) => None,
-            cause => Some(cause),
-        }
+        let cause = control_plane::outage(self.activity, other)?;
+        (cause != UnavailableReason::Maintenance || !self.is_exempt(name_of(other))).then_some(cause)
     }
 
-    /// A control-plane node may go down only while all the others are healthy. The size of the cluster's etcd is unknown, so
-    /// assume that etcd survives the loss of only one member.
+    /// Applies the rule of [`control_plane`], first to the caches and then to consistent reads.
     fn control_plane(&self, node: &Node) -> Check {
         if !is_control_plane(node) {
             return Ok(());
@@ -82,9 +78,7 @@ impl QuorumChecks<'_> {
             );
             Err(CheckFailure::because(BlockedReason::Limit, message))
         };
-        let mut others = pass.index.cluster.nodes.clone();
-        others.retain(|other| is_control_plane(other) && name_of(*other) != name);
-        others.sort_unstable_by_key(|other| name_of(*other));
+        let others = control_plane::peers(node, pass.index.cluster.nodes.iter().copied());
         for other in others.iter().copied() {
             if let Some(cause) = self.outage(other) {
                 return unavailable(name_of(other), &cause.to_string());
@@ -117,7 +111,7 @@ impl QuorumChecks<'_> {
                 return unavailable(other, &cause.to_string());
             }
             let is_broken = |pod: &&Pod| {
-                pod.is_mirror() && !pod.is_ready() && pod.status.phase.as_deref() != Some("Succeeded")
+                pod.is_mirror() && control_plane::is_broken(pod.is_ready(), pod.status.phase.as_deref())
             };
             let pods = pods?;
             // Also check that a skipped or retired node still has its etcd pod. A failed action or a drain may have removed the

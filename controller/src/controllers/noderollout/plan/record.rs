@@ -237,7 +237,8 @@ fn shrink(status: &mut NodeRolloutStatus) {
     let names = names
         .chain(&status.still_triggered_nodes)
         .map(|name| string_bytes(name));
-    let starts = status.breaker.iter().flat_map(|breaker| &breaker.starts);
+    let breaker = status.breaker.iter();
+    let starts = breaker.flat_map(|breaker| breaker.starts.iter().chain(&breaker.triggered_new_nodes));
     let starts = starts.map(|start| string_bytes(&start.name) + START_FRAME);
     let mut bytes: usize = status
         .nodes
@@ -275,7 +276,7 @@ fn finished_bytes(one: &FinishedNode) -> usize {
 /// An upper bound of the entry's size as JSON.
 fn entry_bytes(entry: &RolloutNode) -> usize {
     /// The bytes of the JSON keys, the times and the fixed words.
-    const FRAME: usize = 800;
+    const FRAME: usize = 840;
     let texts = [
         &entry.name,
         &entry.uid,
@@ -289,7 +290,8 @@ fn entry_bytes(entry: &RolloutNode) -> usize {
         &entry.message,
         &entry.gate,
     ];
-    let texts: usize = texts.map(String::len).iter().sum();
+    let gates = entry.false_gates.iter().map(|gate| string_bytes(gate));
+    let texts: usize = texts.map(String::len).into_iter().chain(gates).sum();
     FRAME + texts + version_bytes([&entry.before, &entry.after]) + recorded_bytes(entry)
 }
 

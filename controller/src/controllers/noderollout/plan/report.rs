@@ -94,8 +94,8 @@ impl Report<'_> {
         let blocked = if is_restored(rollout) {
             let name = name_of(rollout);
             let message = format!(
-                "The rollout was restored from a backup. Delete it, or confirm that it should continue: \
-                 kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
+                "The rollout was restored from a backup. A node that was done after the backup may get its action again. \
+                 Delete the rollout, or confirm that it should continue: kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
             );
             Some((BlockedReason::Restored.to_string(), message.into()))
         } else if let Some(breaker) = self.status.breaker.as_ref().filter(|one| one.trip_time.is_some()) {

@@ -39,7 +39,7 @@ enum Delay {
     Backoff(Timestamp),
 }
 
-fn evaluation<'a>(
+pub(super) fn evaluation<'a>(
     pass: &PlannerPass<'a>,
     rollout: &NodeRollout,
     node: &Node,

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::job;
+use super::job_run::unfinished_pod_of;
 use crate::controllers::noderollout::children::ended_since;
 use crate::controllers::noderollout::plan::attempt::{NodeAttempt, SHUTDOWN_GRACE, Step};
 use crate::controllers::noderollout::plan::pass::NeedsRead;
@@ -46,20 +47,18 @@ pub(crate) fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, Nee
     } else {
         " The node is not ready."
     };
-    Ok(within_timeout(attempt, step, state))
+    within_timeout(attempt, step, state)
 }
 
 /// The step of a node whose Node was deleted while its command runs or has failed; `None` otherwise. The command may itself have
 /// deleted the Node, so its exit code still counts.
-pub(crate) fn await_command_of_deleted_node(attempt: &NodeAttempt<'_>) -> Option<Step> {
-    match attempt.exec()? {
-        ExecState::Failed => reported_failure(attempt),
-        ExecState::Running => Some(within_timeout(
-            attempt,
-            await_exit(attempt),
-            " The Node is deleted.",
-        )),
-        _ => None,
+pub(crate) fn await_command_of_deleted_node(attempt: &NodeAttempt<'_>) -> Result<Option<Step>, NeedsRead> {
+    match attempt.exec() {
+        Some(ExecState::Failed) => Ok(reported_failure(attempt)),
+        Some(ExecState::Running) => {
+            within_timeout(attempt, await_exit(attempt), " The Node is deleted.").map(Some)
+        }
+        _ => Ok(None),
     }
 }
 
@@ -72,16 +71,17 @@ fn reported_failure(attempt: &NodeAttempt<'_>) -> Option<Step> {
 }
 
 /// Fails the node instead if the step keeps it waiting beyond the action's timeout.
-fn within_timeout(attempt: &NodeAttempt<'_>, step: Step, state: &str) -> Step {
+fn within_timeout(attempt: &NodeAttempt<'_>, step: Step, state: &str) -> Result<Step, NeedsRead> {
     let seconds = action_seconds(attempt);
     if step.entry.phase != attempt.entry.phase || !attempt.is_overdue(seconds) {
-        return step;
+        return Ok(step);
     }
+    let pod = unfinished_pod_of(attempt)?.filter(|_| attempt.has_begun());
     let message = format!(
         "The action took more than {seconds} s.{state} {}",
-        step.entry.message
+        pod.unwrap_or(step.entry.message)
     );
-    attempt.fail(&NodeReason::ActionTimeout, &message)
+    Ok(attempt.fail(&NodeReason::ActionTimeout, &message))
 }
 
 /// The step of a node that no plugin has claimed. A plugin claims it only while its reason is `Action`.

@@ -18,8 +18,8 @@ use k8s_openapi::api::core::v1::Node;
 
 use super::action::{acting, await_command_of_deleted_node};
 use super::verify::{done_replacement, replacement, verifying};
-use super::{begin, reinstall};
-use crate::controllers::noderollout::children::{drained_since, is_released, name_of, rollout_of, uid_of};
+use super::{begin, job, job_run, reinstall};
+use crate::controllers::noderollout::children::{drained_since, is_released, name_of, uid_of};
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::controllers::noderollout::plan::attempt::{NodeAttempt, Step};
 use crate::controllers::noderollout::plan::pass::{CheckFailure, NeedsRead, PlannerPass};
@@ -41,12 +41,13 @@ pub(crate) fn advance(
     taken: &HashSet<String>,
 ) -> Step {
     let confirmed = || {
-        let proposed = step(&NodeAttempt::cached(pass, pool, entry), taken)?;
+        let step = |attempt: &NodeAttempt<'_>| job::hold(attempt, step(attempt, taken)?);
+        let proposed = step(&NodeAttempt::cached(pass, pool, entry))?;
         if !is_irreversible(entry, &proposed) {
             return Ok(proposed);
         }
         let attempt = NodeAttempt::live(pass, pool, entry)?;
-        let mut live = step(&attempt, taken)?;
+        let mut live = step(&attempt)?;
         if live.entry.phase == proposed.entry.phase {
             record::complete_entry(&attempt, &mut live.entry);
             Ok(live)
@@ -67,7 +68,8 @@ fn is_irreversible(old: &RolloutNode, step: &Step) -> bool {
         || (&old.phase, &old.maintenance, &old.replacement, &old.boot_id)
             != (&new.phase, &new.maintenance, &new.replacement, &new.boot_id)
         || (&old.action_start_time, &old.action_result) != (&new.action_start_time, &new.action_result)
-        || old.before != new.before
+        || (&old.before, &old.job_result, &old.false_gates)
+            != (&new.before, &new.job_result, &new.false_gates)
         || (new.job_uid.is_empty() && !old.job_uid.is_empty())
         || (old.reason != new.reason && new.reason == NodeReason::Canceled.as_str())
 }
@@ -96,14 +98,14 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
             verifying(attempt, taken)
         }
         _ if is_done => Ok(attempt.enter(Phase::Verifying)),
-        (Phase::Failed, _) => Ok(reinstall::keep_cordoned(attempt, failed(attempt, taken))),
+        (Phase::Failed, _) => Ok(reinstall::keep_cordoned(attempt, failed(attempt, taken)?)),
         (Phase::Draining, Some(node)) => draining(attempt, node),
         // The rollout was restored from a backup, and is being deleted. Drop the entry instead of waiting for the action: the
         // restored status may describe an action that ended long ago.
         (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
         (Phase::Draining | Phase::Acting, None) => {
-            let step = await_command_of_deleted_node(attempt).unwrap_or_else(|| deleted(attempt));
+            let step = await_command_of_deleted_node(attempt)?.unwrap_or_else(|| deleted(attempt));
             Ok(reinstall::keep_cordoned(attempt, step))
         }
         _ => Ok(attempt.stay()),
@@ -300,13 +302,8 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
             return Ok(attempt.wait(&NodeReason::JobTemplate, explanation));
         }
         let pods = pass.pods(&PodScope::OnNode(name_of(node).to_owned()))?;
-        let mut earlier = pods
-            .iter()
-            .filter(|pod| rollout_of(*pod) == Some(uid_of(rollout)));
-        if earlier.any(|pod| !pod.is_terminal()) {
-            return Ok(attempt
-                .stay()
-                .because("", "A pod of the last attempt's Job still runs."));
+        if let Some(message) = job_run::unfinished_pod(rollout, pods) {
+            return Ok(attempt.stay().because("", message));
         }
     }
     let mut entry = begin::permit(attempt, node)?;
@@ -317,7 +314,7 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
     Ok(attempt.with(entry).await_action())
 }
 
-fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
+fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     let is_kept = holds_slot(entry) && attempt.node.is_some() && !entry.maintenance.is_empty();
     let is_settled = if is_kept {
@@ -326,17 +323,17 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
         attempt.is_released()
     };
     if is_settled && rollout.spec.skipped_nodes.contains(&entry.name) {
-        return attempt.enter(Phase::Skipped);
+        return Ok(attempt.enter(Phase::Skipped));
     }
     if is_settled && is_deleting(rollout) {
-        return attempt.enter(Phase::Pending);
+        return Ok(attempt.enter(Phase::Pending));
     }
     // A deleted node that failed before its action began needs no verification, since the action cannot have harmed it, and it has
     // no slot for one. A retry forgets such a node. A continuous rollout does so unasked, or these failures would add up over
     // months until `maxFailed` stops the rollout.
     let is_forgotten = rollout.spec.continuous == Some(true) || is_retried(rollout, entry);
     if is_settled && is_forgotten && attempt.node.is_none() && !holds_slot(entry) {
-        return attempt.enter(Phase::Gone);
+        return Ok(attempt.enter(Phase::Gone));
     }
     let mut step = attempt.stay();
     if is_retried(rollout, entry)
@@ -347,7 +344,7 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
         step = deleted(attempt);
         step.entry.is_replacement = false;
         if attempt.node.is_none() {
-            let name = replacement(attempt, taken).unwrap_or_default();
+            let name = replacement(attempt, taken)?.unwrap_or_default();
             name.clone_into(&mut step.entry.replacement);
         }
         step.entry.start_time.clone_from(&step.entry.phase_time);
@@ -357,5 +354,5 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
         step.entry.maintenance.clear();
         step.entry.maintenance_uid.clear();
     }
-    step
+    Ok(step)
 }

@@ -14,7 +14,7 @@ use drydock_client::noderollout::{ActionResult, NodeReason, NodeVersions, Phase,
 use drydock_drain::rollout::{ExecState, is_deleting, until};
 use k8s_openapi::api::core::v1::Node;
 
-use super::job_run;
+use super::{job_run, proof};
 use crate::controllers::noderollout::children::drained_since;
 use crate::controllers::noderollout::plan::attempt::NodeAttempt;
 use crate::controllers::noderollout::plan::pass::NeedsRead;
@@ -23,10 +23,8 @@ use crate::runtime::conditions::whole_seconds;
 /// The attempt, with what its Job's pods or the plugin's claim show about the action's start.
 pub(crate) fn observe<'a>(attempt: &NodeAttempt<'a>) -> Result<NodeAttempt<'a>, NeedsRead> {
     let mut attempt = attempt.with(adopted(attempt));
-    if !matches!(attempt.entry.phase, Phase::Acting | Phase::Failed) {
-        return Ok(attempt);
-    }
-    if attempt.rollout.spec.action.job.is_some() {
+    // After a restore, a node that the status calls Draining may have its Job already.
+    if attempt.rollout.spec.action.job.is_some() && attempt.entry.phase != Phase::Verifying {
         return job_run::observe(&attempt);
     }
     let now = whole_seconds(attempt.pass.now);
@@ -64,6 +62,7 @@ pub(crate) fn permit(attempt: &NodeAttempt<'_>, node: &Node) -> Result<RolloutNo
         .and_then(drained_since)
         .map_or(pass.now, |at| at.min(pass.now));
     let mut entry = attempt.with_current_boot(node)?;
+    entry.false_gates = proof::false_gates(attempt, node)?;
     entry.drain_end_time = Some(whole_seconds(drained));
     entry.phase_time = Some(whole_seconds(pass.now));
     if attempt.is_unobserved() && !was_held(&attempt.entry) {

@@ -1,4 +1,5 @@
-//! The phase Acting of a node whose action is a Job, and when the rollout *withdraws* that Job.
+//! The phase Acting of a node whose action is a Job, and when the rollout *withdraws* that Job. The module `proof` says whether the
+//! Job has succeeded.
 //!
 //! A Job acts later than it is created: its pod may wait for an image, or fail and be retried. The pod is bound to the node, so
 //! no cordon keeps it away. The rollout therefore deletes a Job that could still start a pod on a node that is no longer drained,
@@ -11,18 +12,17 @@
 //! The node's *entry* is its item in `status.nodes`. Its `jobUID` is empty while the node has no Job, or one that is withdrawn
 //! before it has begun.
 
-use drydock_client::noderollout::{Cause, JobAction, NodeReason, Phase};
-use drydock_drain::placement::is_node_ready;
-use drydock_drain::rollout::is_deleting;
+use drydock_client::noderollout::{Cause, JobAction, JobResult, NodeReason, Phase};
+use drydock_drain::rollout::{is_deleting, is_retried};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 
-use super::begin;
-use super::job_run::{JobRun, has_ended};
+use super::job_run::{JobRun, has_ended, unfinished_pod_of};
+use super::{begin, proof};
 use crate::controllers::jobs;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::model::Explanation;
-use crate::controllers::noderollout::plan::attempt::{NodeAttempt, SHUTDOWN_GRACE, Step};
+use crate::controllers::noderollout::plan::attempt::{NodeAttempt, Step};
 use crate::controllers::noderollout::plan::pass::NeedsRead;
 
 /// How often a running Job is read, in seconds. Jobs are not watched, because the controller may read them only in certain
@@ -72,7 +72,6 @@ pub(crate) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
     let (pass, entry) = (attempt.pass, &attempt.entry);
     pass.poll(JOB_POLL);
     let name = format!("{}/{}", action.namespace, entry.job);
-    let expects_reboot = action.expect_reboot == Some(true);
     let job = match pass.jobs(attempt.rollout)? {
         Ok(jobs) => jobs.iter().find(|job| name_of(*job) == entry.job),
         Err(message) => {
@@ -81,21 +80,26 @@ pub(crate) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
         }
     };
     if job.is_none() && !attempt.has_begun() && (entry.job_uid.is_empty() || attempt.is_child_ended()) {
-        return without_job(attempt, &name);
+        return without_job(attempt, node, &name);
     }
-    let failure = job.and_then(|job| jobs::condition(job, "Failed"));
-    let has_succeeded = if expects_reboot {
-        attempt.has_begun() && attempt.has_rebooted(node)? && !JobRun::of_attempt(attempt)?.is_working()
-    } else {
-        job.is_some_and(|job| jobs::condition(job, "Complete").is_some())
-    };
-    let mut step = match (job, failure) {
-        _ if has_succeeded => attempt.succeed(),
+    let mut attempt = attempt.with(entry.clone());
+    if let Some(job) = job {
+        attempt.entry.job_result = proof::job_result(&attempt, job)?;
+        uid_of(job).clone_into(&mut attempt.entry.job_uid);
+    }
+    let (attempt, expects_reboot) = (&attempt, proof::expects_reboot(attempt.rollout));
+    let (result, run) = (&attempt.entry.job_result, JobRun::of_attempt(attempt)?);
+    Ok(match (job, job.and_then(|job| jobs::condition(job, "Failed"))) {
+        _ if *result == Some(JobResult::Succeeded) => proof::after_success(attempt, node, &name)?,
         (None, _) if entry.job_uid.is_empty() => {
             let message = format!("Job {name} was deleted, but its pod had started.");
             attempt.fail(&NodeReason::JobFailed, &message)
         }
         (None, _) => attempt.fail(&NodeReason::JobFailed, &format!("Job {name} was deleted.")),
+        (Some(job), _) if *result == Some(JobResult::Killed) => proof::after_kill(attempt, node, job, &name)?,
+        (_, Some(_)) if expects_reboot && attempt.has_begun() && run.is_empty() => {
+            proof::unproven(attempt, &format!("Job {name} failed, and its pod is gone"))
+        }
         (_, Some(failure)) => {
             let message = match jobs::cause(failure) {
                 // Kubernetes words this by the rule that the rollout has added, which the Job's author has never seen.
@@ -104,15 +108,13 @@ pub(crate) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
                 }
                 cause => format!("Job {name} failed: {cause}"),
             };
-            let since = failure.last_transition_time.as_ref();
-            // If the Job reboots the node, the shutdown may kill its pod and so fail the Job. Keep waiting for the reboot, unless
-            // the node is still ready after `SHUTDOWN_GRACE`.
-            let may_reboot = expects_reboot && attempt.has_begun();
-            if may_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {
-                attempt.wait(&NodeReason::Action, format!("Waiting for the reboot. {message}"))
-            } else {
-                attempt.fail(&NodeReason::JobFailed, &message)
-            }
+            attempt.fail(&NodeReason::JobFailed, &message)
+        }
+        (Some(job), None) if jobs::condition(job, "Complete").is_some() && !run.has_active_pod() => {
+            proof::unproven(
+                attempt,
+                &format!("Job {name} is complete, but its pod was evicted or deleted"),
+            )
         }
         // A Job that reboots has no retries, and its pod may be evicted while the node is already going down.
         (Some(job), None) if !expects_reboot && is_interrupted(attempt, job)? => {
@@ -139,11 +141,34 @@ pub(crate) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
             )
         }
         (Some(_), None) => attempt.await_action(),
-    };
-    if let Some(job) = job {
-        uid_of(job).clone_into(&mut step.entry.job_uid);
+    })
+}
+
+/// The step instead of `next`, which must neither drop the node's entry nor lead to a retry while the node's Job may be at work.
+/// The node would free its slot, and the next one would start beside a script that may still reboot.
+pub(super) fn hold(attempt: &NodeAttempt<'_>, next: Step) -> Result<Step, NeedsRead> {
+    let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
+    if rollout.spec.action.job.is_none() || (next.is_listed() && !is_retried(rollout, &next.entry)) {
+        return Ok(next);
     }
-    Ok(step)
+    let held = if next.is_listed() {
+        next.clone()
+    } else {
+        attempt.stay()
+    };
+    if let Some(message) = unfinished_pod_of(attempt)? {
+        pass.poll(JOB_POLL);
+        return Ok(held.because(&entry.reason, message));
+    }
+    // Between two pods, the Job could start another until the module `effects` has deleted it.
+    let mut jobs = pass.jobs(rollout)?.iter().flatten();
+    let may_go_on = jobs
+        .any(|job| name_of(job) == entry.job && !has_ended(job) && job.metadata.deletion_timestamp.is_none());
+    if entry.phase == Phase::Failed && may_go_on {
+        pass.poll(1);
+        return Ok(held);
+    }
+    Ok(next)
 }
 
 fn has_no_pod(job: &Job) -> bool {
@@ -163,7 +188,7 @@ fn await_removal(attempt: &NodeAttempt<'_>, name: &str) -> Step {
 }
 
 /// The step of a node whose Job has not been created yet, or has been withdrawn.
-fn without_job(attempt: &NodeAttempt<'_>, name: &str) -> Result<Step, NeedsRead> {
+fn without_job(attempt: &NodeAttempt<'_>, node: &Node, name: &str) -> Result<Step, NeedsRead> {
     let pass = attempt.pass;
     if JobRun::live(attempt)?.has_active_pod() {
         return Ok(await_removal(attempt, name));
@@ -184,7 +209,8 @@ fn without_job(attempt: &NodeAttempt<'_>, name: &str) -> Result<Step, NeedsRead>
     if let Some(explanation) = pass.template(attempt.rollout)?.err().or(rejection) {
         return Ok(attempt.wait(&NodeReason::JobTemplate, explanation));
     }
-    Ok(attempt
-        .step_if_not_ready_for_action()?
-        .unwrap_or_else(|| attempt.await_action()))
+    let blocked = attempt.step_if_not_ready_for_action()?;
+    let mut step = blocked.unwrap_or_else(|| attempt.await_action());
+    step.entry.false_gates = proof::false_gates(attempt, node)?;
+    Ok(step)
 }

@@ -1,7 +1,7 @@
 //! What the pods of a node's Job have done: whether a container has started, in which boot of the node, and whether the Job could
 //! start another.
 
-use drydock_client::noderollout::{Phase, RolloutNode};
+use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode};
 use drydock_drain::placement::is_node_ready;
 use drydock_drain::rollout::PodProgress;
 use jiff::Timestamp;
@@ -9,11 +9,13 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::cache::pod::Pod;
+use crate::cache::pod::pod_condition::PodCondition;
 use crate::controllers::jobs;
+use crate::controllers::nodemaintenance::rollout_jobs;
 use crate::controllers::noderollout::children::{name_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::PodScope;
 use crate::controllers::noderollout::plan::attempt::NodeAttempt;
-use crate::controllers::noderollout::plan::pass::NeedsRead;
+use crate::controllers::noderollout::plan::pass::{NeedsRead, PlannerPass};
 use crate::runtime::conditions::whole_seconds;
 
 /// The conditions of a Job that starts no further pod.
@@ -39,13 +41,16 @@ pub(crate) struct JobRun {
     has_interrupted_pod: bool,
     /// Whether a pod works, and is not terminating.
     works_on: bool,
+    /// How many pods have succeeded, and were neither deleted nor evicted. A script may exit with 0 on SIGTERM.
+    proven: i32,
+    /// Whether a signal, an eviction or a reboot ends or has ended a pod.
+    has_killed_pod: bool,
 }
 
 impl JobRun {
-    /// Summarizes those of a node's pods that belong to this Job of the rollout with this UID.
-    pub(crate) fn of<'p>(on_node: impl IntoIterator<Item = &'p Pod>, rollout: &str, job: &str) -> Self {
-        let is_own =
-            |pod: &&Pod| rollout_of(*pod) == Some(rollout) && pod.controller_owner() == Some(("Job", job));
+    /// Summarizes those of a node's pods that belong to the Job of this namespace and name.
+    fn of<'p>(on_node: impl IntoIterator<Item = &'p Pod>, job: (&str, &str)) -> Self {
+        let is_own = |pod: &&Pod| rollout_jobs::of_pod(pod) == Some(job);
         let mut run = Self::default();
         for pod in on_node.into_iter().filter(is_own) {
             let status = &pod.status;
@@ -53,7 +58,13 @@ impl JobRun {
             run.has_interrupted_pod |= is_under_way && pod.is_terminating();
             run.works_on |= status.progress == PodProgress::Working && !pod.is_terminating();
             run.pods.push(status.progress);
-            run.succeeded += i32::from(status.phase.as_deref() == Some("Succeeded"));
+            let has_succeeded = status.phase.as_deref() == Some("Succeeded");
+            let is_disrupted = pod.is_evicted || status.conditions.iter().any(PodCondition::is_disruption);
+            run.succeeded += i32::from(has_succeeded);
+            run.proven += i32::from(has_succeeded && !is_disrupted && !pod.is_terminating());
+            // Until the pod is deleted or has ended, its disruption may still be called off.
+            run.has_killed_pod |= (is_disrupted && (pod.is_terminating() || pod.is_terminal()))
+                || (status.was_killed && !has_succeeded && status.progress != PodProgress::Working);
             run.failed += i32::from(status.phase.as_deref() == Some("Failed"));
             run.has_lost_container |= status.has_lost_container;
             run.has_stopped |= status.progress == PodProgress::BackingOff;
@@ -78,13 +89,52 @@ impl JobRun {
     pub(crate) fn cached(attempt: &NodeAttempt<'_>) -> Self {
         let pods = attempt.pass.index.pods_on(&attempt.entry.name);
         let pods = pods.iter().map(|pod| &**pod);
-        Self::of(pods, uid_of(attempt.rollout), &attempt.entry.job)
+        Self::of(pods, (job_namespace(attempt.rollout), &attempt.entry.job))
     }
 
     /// The pods of the entry's Job, by a live read.
     pub(crate) fn live(attempt: &NodeAttempt<'_>) -> Result<Self, NeedsRead> {
         let pods = attempt.pass.pods(&PodScope::OnNode(attempt.entry.name.clone()))?;
-        Ok(Self::of(pods, uid_of(attempt.rollout), &attempt.entry.job))
+        Ok(Self::of(
+            pods,
+            (job_namespace(attempt.rollout), &attempt.entry.job),
+        ))
+    }
+
+    /// The pods of any Job, by a live read.
+    pub(crate) fn of_job(pass: &PlannerPass<'_>, job: &Job) -> Result<Self, NeedsRead> {
+        let Some(node) = job_node(job) else {
+            return Ok(Self::default());
+        };
+        let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
+        Ok(Self::of(
+            pass.pods(&PodScope::OnNode(node.to_owned()))?,
+            (namespace, name_of(job)),
+        ))
+    }
+
+    /// Whether the Job's deletion would interrupt a pod.
+    pub(crate) const fn works_on(&self) -> bool {
+        self.works_on
+    }
+
+    pub(crate) const fn has_killed_pod(&self) -> bool {
+        self.has_killed_pod
+    }
+
+    /// Whether all pods have ended, and as many have succeeded undisturbed as the Job needs.
+    pub(crate) fn proves_success(&self, job: &Job) -> bool {
+        let has = |condition| jobs::condition(job, condition).is_some();
+        // A success policy can complete a Job with fewer pods.
+        let needed = if has("Complete") {
+            job.status.as_ref().and_then(|status| status.succeeded)
+        } else {
+            job.spec.as_ref().and_then(|spec| spec.completions)
+        };
+        self.proven >= needed.unwrap_or_default().max(1)
+            && !self.has_active_pod()
+            && !has("Failed")
+            && !has("FailureTarget")
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -139,6 +189,60 @@ impl JobRun {
     }
 }
 
+fn job_namespace(rollout: &NodeRollout) -> &str {
+    rollout
+        .spec
+        .action
+        .job
+        .as_ref()
+        .map_or("", |action| &action.namespace)
+}
+
+/// The node to which the Job's pods are bound.
+pub(crate) fn job_node(job: &Job) -> Option<&str> {
+    job.spec.as_ref()?.template.spec.as_ref()?.node_name.as_deref()
+}
+
+/// Describes a pod of any of the rollout's Jobs that has not ended, with the command that ends it. Even a pod that is terminating,
+/// or seems not to have started, may be at work: only its kubelet knows.
+pub(crate) fn unfinished_pod<'p>(
+    rollout: &NodeRollout,
+    on_node: impl IntoIterator<Item = &'p Pod>,
+) -> Option<String> {
+    let namespace = &rollout.spec.action.job.as_ref()?.namespace;
+    // The owner is not checked, since a pod outlives a Job that is deleted with `--cascade=orphan`.
+    let is_own = |pod: &&Pod| pod.namespace() == namespace && rollout_of(*pod) == Some(uid_of(rollout));
+    let pod = on_node
+        .into_iter()
+        .filter(is_own)
+        .find(|pod| !pod.is_terminal())?;
+    let name = pod.name();
+    let (advice, target) = match rollout_jobs::of_pod(pod) {
+        _ if pod.is_terminating() => ("If its machine is off for good", format!("pod {name} --force")),
+        Some((_, job)) => (
+            "To stop it, which may leave its work half done",
+            format!("job {job}"),
+        ),
+        None => (
+            "To stop it, which may leave its work half done",
+            format!("pod {name}"),
+        ),
+    };
+    Some(format!(
+        "Pod {namespace}/{name} has not ended. {advice}: kubectl delete -n {namespace} {target}"
+    ))
+}
+
+/// [`unfinished_pod`] on the attempt's node: by a live read if the attempt is live, and otherwise from the cache.
+pub(crate) fn unfinished_pod_of(attempt: &NodeAttempt<'_>) -> Result<Option<String>, NeedsRead> {
+    let (pass, rollout, node) = (attempt.pass, attempt.rollout, &attempt.entry.name);
+    Ok(if attempt.is_live && rollout.spec.action.job.is_some() {
+        unfinished_pod(rollout, pass.pods(&PodScope::OnNode(node.clone()))?)
+    } else {
+        unfinished_pod(rollout, pass.index.pods_on(node).iter().map(|pod| &**pod))
+    })
+}
+
 /// Whether the Job has reported that it starts no further pod.
 pub(crate) fn has_ended(job: &Job) -> bool {
     FINAL_CONDITIONS
@@ -153,11 +257,11 @@ pub(crate) fn observe<'a>(attempt: &NodeAttempt<'a>) -> Result<NodeAttempt<'a>, 
     let (run, mut jobs) = (run?, jobs?.iter().flatten());
     let job = jobs.find(|job| name_of(*job) == attempt.entry.job);
     let mut entry = attempt.entry.clone();
-    if let Some(node) = attempt.node.filter(|_| entry.phase == Phase::Acting) {
+    if let Some(node) = attempt.node.filter(|_| entry.phase != Phase::Failed) {
         let may_have_run = job.is_some() || !entry.job_uid.is_empty() || !run.is_empty();
         if may_have_run && action.is_some_and(|action| action.expect_reboot == Some(true)) {
             entry = with_boot_of_start(attempt, node, &run, job)?;
-        } else if !attempt.has_begun() && !run.has_started(job) {
+        } else if entry.phase == Phase::Acting && !attempt.has_begun() && !run.has_started(job) {
             entry = attempt.with_current_boot(node)?;
         }
     }

@@ -5,5 +5,6 @@ pub(super) mod advance;
 mod begin;
 pub(super) mod job;
 pub(super) mod job_run;
+pub(super) mod proof;
 pub(super) mod reinstall;
 mod verify;

@@ -17,6 +17,7 @@ use crate::controllers::noderollout::plan::attempt::{NodeAttempt, Step};
 use crate::controllers::noderollout::plan::confirm;
 use crate::controllers::noderollout::plan::health::{NodePods, was_control_plane};
 use crate::controllers::noderollout::plan::pass::{CheckFailure, NeedsRead};
+use crate::controllers::noderollout::plan::trigger::evaluation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
 use crate::runtime::conditions::whole_seconds;
 
@@ -58,28 +59,26 @@ pub(crate) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
     }
     if !is_retiring
         && attempt.node.is_none()
-        && let Some(name) = replacement(attempt, taken)
+        && let Some(name) = replacement(attempt, taken)?
     {
         let mut step = attempt.stay();
         name.clone_into(&mut step.entry.replacement);
         return Ok(step);
     }
-    // Wait for a replacement only if one is expected. An autoscaler does not replace a node that it found unneeded, but a
-    // control-plane node must be replaced in any case.
-    let was_autoscaled = entry
-        .ready_at_start
-        .as_ref()
-        .is_some_and(|before| before.autoscaled);
-    let needs_replacement =
-        (until(rollout) == Some(Until::Deleted) && !was_autoscaled) || was_control_plane(entry);
+    // The trigger may become true only after the node has joined, when the node gets its labels.
+    if let Some(node) = attempt
+        .node
+        .filter(|_| !entry.replacement.is_empty() && is_settled)
+        && is_triggered(attempt, node)? != Ok(false)
+    {
+        let mut step = attempt.stay();
+        step.entry.replacement.clear();
+        return Ok(step);
+    }
     let check = match attempt.node {
         _ if is_retiring => check_cluster(attempt),
         Some(node) => check_returned_node(attempt, node),
-        None if needs_replacement => {
-            let message = "The Node is deleted, and no new node matches the selector.";
-            Err(CheckFailure::because(NodeReason::NoReplacement, message))
-        }
-        None => check_deleted_node(attempt),
+        None => check_without_replacement(attempt, taken),
     };
     match check {
         Ok(()) => confirm::pods(pass, node_to_verify(entry))?,
@@ -144,24 +143,40 @@ fn not_ready(
     Ok(step)
 }
 
-/// The name of the node that replaces a deleted node. A node that this rollout has annotated as done never qualifies.
-pub(crate) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
-    find_replacement(attempt, taken, false)
+/// Whether the rollout's trigger is true for a new node, or why that is unknown. Such a node would be annotated as done in place of
+/// the deleted one, and so never get the action. With any other action than a deletion, a replacement is not annotated.
+fn is_triggered<'a>(attempt: &NodeAttempt<'a>, node: &Node) -> Result<Result<bool, &'a String>, NeedsRead> {
+    let rollout = attempt.rollout;
+    if rollout.spec.trigger.is_none() || until(rollout) != Some(Until::Deleted) {
+        return Ok(Ok(false));
+    }
+    Ok(evaluation(attempt.pass, rollout, node)?.result.as_ref().copied())
+}
+
+/// The name of the node that replaces a deleted node. A node that is triggered, or that this rollout has annotated as done, never
+/// qualifies.
+pub(crate) fn replacement<'a>(
+    attempt: &NodeAttempt<'a>,
+    taken: &HashSet<String>,
+) -> Result<Option<&'a str>, NeedsRead> {
+    for node in new_nodes(attempt, taken, false) {
+        if is_triggered(attempt, node)? == Ok(false) {
+            return Ok(Some(name_of(node)));
+        }
+    }
+    Ok(None)
 }
 
 /// Like [`replacement`], among the nodes that this rollout has annotated as done.
 pub(crate) fn done_replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
-    find_replacement(attempt, taken, true)
+    new_nodes(attempt, taken, true).first().map(|node| name_of(*node))
 }
 
-/// Prefers a new node of the same name. Otherwise picks the oldest node that the rollout selects, and that was created since the
-/// rollout last started work on the deleted node. That node must be in the control plane if the deleted node was. It must not be
-/// in `taken`, which names the nodes that `status.nodes` already refers to, nor have replaced a finished node.
-fn find_replacement<'a>(
-    attempt: &NodeAttempt<'a>,
-    taken: &HashSet<String>,
-    is_done: bool,
-) -> Option<&'a str> {
+/// The candidates for a replacement. A new node of the same name comes first. Then come, from the oldest, the nodes that the
+/// rollout selects, and that were created since it last started work on the deleted node. These must be in the control plane if the
+/// deleted node was. They must not be in `taken`, which names the nodes that `status.nodes` already refers to, nor have replaced a
+/// finished node.
+fn new_nodes<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>, is_done: bool) -> Vec<&'a Node> {
     let entry = &attempt.entry;
     let finished = attempt
         .rollout
@@ -187,8 +202,46 @@ fn find_replacement<'a>(
                 .is_none_or(|at| **at < node.metadata.creation_timestamp)
         })
         .filter(|node| is_new(node) && !taken.contains(name_of(*node)));
-    let oldest = others.min_by_key(|node| (&node.metadata.creation_timestamp, name_of(*node)));
-    namesake.or(oldest).map(name_of)
+    let mut others: Vec<_> = others.collect();
+    others.sort_unstable_by_key(|node| (&node.metadata.creation_timestamp, name_of(*node)));
+    namesake.into_iter().chain(others).collect()
+}
+
+/// The checks for a deleted Node that has no replacement.
+///
+/// They wait for one only if one is expected. An autoscaler does not replace a node that it found unneeded, but a control-plane
+/// node must be replaced in any case.
+fn check_without_replacement(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Check {
+    let entry = &attempt.entry;
+    let waits = |message: String| Err(CheckFailure::because(NodeReason::NoReplacement, message));
+    let triggered = new_nodes(attempt, taken, false);
+    for node in &triggered {
+        if let Err(cause) = is_triggered(attempt, node)? {
+            return waits(format!(
+                "On the new node {}, the trigger cannot be evaluated: {cause}.",
+                name_of(*node)
+            ));
+        }
+    }
+    // A worker that is back under its name gets no other replacement, and cannot start until this entry is gone.
+    if !was_control_plane(entry)
+        && triggered
+            .iter()
+            .any(|node| name_of(*node) == entry.name && is_node_ready(node))
+    {
+        return check_cluster(attempt);
+    }
+    let was_autoscaled = entry.ready_at_start.iter().any(|before| before.autoscaled);
+    if !was_control_plane(entry) && (was_autoscaled || until(attempt.rollout) != Some(Until::Deleted)) {
+        return check_deleted_node(attempt);
+    }
+    waits(match triggered.first() {
+        Some(node) => format!(
+            "The Node is deleted, and the new node {} is triggered itself.",
+            name_of(*node)
+        ),
+        None => "The Node is deleted, and no new node matches the selector.".to_owned(),
+    })
 }
 
 fn check_returned_node(attempt: &NodeAttempt<'_>, node: &Node) -> Check {

@@ -210,8 +210,7 @@ fn a_job_runs_once_on_its_node_and_is_deleted() {
         world.maintenances[&name].annotations()[JOB_ANNOTATION],
         format!("ops/{name}")
     );
-    world.end_job(&name, "Complete");
-    assert_ne!(world.settle().condition(COMPLETE), "");
+    assert_ne!(world.set_job_pod("succeeded").condition(COMPLETE), "");
     assert_eq!((world.created.len(), world.leftovers()), (2, Vec::new()));
 }
 
@@ -265,26 +264,6 @@ fn a_job_that_fails_or_is_deleted_fails_its_node() {
         assert_eq!((world.created.len(), world.jobs.is_empty()), (2, is_deleted));
         assert_ne!(world.retry("n1").entry("n1").job, name);
         assert_eq!(world.jobs.keys().collect::<Vec<_>>(), [&world.entry("n1").job]);
-    }
-}
-
-#[test]
-fn the_reboot_may_kill_the_job_that_causes_it() {
-    for reboots in [true, false] {
-        let mut world = World::new(1, &job(true));
-        let name = world.settle().entry("n1").job;
-        assert_eq!(world.jobs[&name].spec.as_ref().unwrap().backoff_limit, Some(0));
-        world.set_job_pod("failed").end_job(&name, "Failed");
-        world.set_ready("n1", !reboots);
-        let expected = if reboots {
-            "n1=Acting"
-        } else {
-            "n1=Failed/JobFailed"
-        };
-        assert_eq!(world.pass(120).state(), "n1=Acting");
-        assert_eq!(world.pass(1).state(), expected);
-        world.boot("n1");
-        assert_eq!(world.settle().state().is_empty(), reboots);
     }
 }
 

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::interventions::with_job;
+use super::proof::with_gate;
 use super::world::{World, is_cordoned};
 
 fn time(second: i64) -> Timestamp {
@@ -52,7 +53,7 @@ impl World {
         let (phase, code) = if reason == "Completed" {
             ("Succeeded", 0)
         } else {
-            ("Failed", 255)
+            ("Failed", if reason == "Unknown" { 255 } else { 143 })
         };
         let end =
             json!({"exitCode": code, "reason": reason, "startedAt": time(start), "finishedAt": time(end)});
@@ -106,9 +107,9 @@ fn somebody_elses_reboot_before_the_pod_starts_is_not_the_jobs() {
 
 #[test]
 fn a_pod_that_starts_and_ends_unseen_after_somebody_elses_reboot_has_not_rebooted_the_node() {
-    let mut world = with_job("pulling", true);
+    let mut world = with_gate("pulling");
     world.now = 200;
-    world.boot("n1");
+    world.boot_patched();
     world.now = 300;
     world.report_ended("Error", 210, 220);
     world.end_job(&world.entry("n1").job, "Failed");
@@ -130,9 +131,9 @@ fn a_pod_that_is_reported_before_the_boot_in_which_it_runs_has_not_rebooted_the_
 fn a_job_whose_first_command_reboots_is_done_although_its_pod_never_showed_as_running() {
     for (reason, end) in [("Unknown", 200), ("Error", 151), ("Completed", 151)] {
         for is_boot_reported_first in [true, false] {
-            let mut world = with_job("pulling", true);
+            let mut world = with_gate("pulling");
             world.now = 200;
-            world.boot("n1");
+            world.boot_patched();
             if is_boot_reported_first {
                 assert_eq!(world.pass(1).state(), "n1=Acting");
             }
@@ -145,9 +146,9 @@ fn a_job_whose_first_command_reboots_is_done_although_its_pod_never_showed_as_ru
 #[test]
 fn a_job_whose_first_command_reboots_is_done_although_its_pods_phase_follows_its_containers_end() {
     for (reason, code, end) in [("Unknown", 255, 200), ("Error", 143, 151), ("Completed", 0, 151)] {
-        let mut world = with_job("pulling", true);
+        let mut world = with_gate("pulling");
         world.now = 200;
-        world.boot("n1");
+        world.boot_patched();
         let state =
             json!({"exitCode": code, "reason": reason, "startedAt": time(150), "finishedAt": time(end)});
         world

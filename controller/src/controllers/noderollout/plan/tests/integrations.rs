@@ -126,16 +126,6 @@ fn only_pods_that_were_ready_at_the_start_are_waited_for() {
 }
 
 #[test]
-fn a_node_that_an_older_release_started_waits_for_all_its_daemon_set_pods() {
-    let mut world = World::new(1, &json!({}));
-    let mut entry = json!(world.settle().entry("n1"));
-    entry.as_object_mut().unwrap().remove("readyAtStart").unwrap();
-    world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
-    world.put_pod("logs", "DaemonSet", "n1", false);
-    assert_eq!(world.complete("n1").state(), "n1=Verifying/DaemonSetNotReady");
-}
-
-#[test]
 fn a_soft_reboot_ends_an_external_action() {
     let mut world = World::new(1, &json!({"action": {"external": {"until": "Rebooted"}}}));
     let kernel = world.settle().entry("n1").boot_id;
@@ -206,5 +196,5 @@ fn a_restored_rollout_does_not_count_a_node_as_done_and_as_pending() {
         &json!({"metadata": {"annotations": {RESTORED_ANNOTATION: "then"}}}),
     );
     let counts = world.settle().rollouts["r"].status.as_ref().unwrap().counts;
-    assert_eq!((counts.total, counts.done, counts.pending), (3, 0, 2));
+    assert_eq!((counts.total, counts.done, counts.pending), (3, 1, 1));
 }

@@ -87,7 +87,6 @@ fn the_end_of_a_maintenance_deletes_a_job_that_could_start_a_pod_but_spares_a_wo
         ("failed", true),
         ("between containers", false),
         ("running", false),
-        ("succeeded", false),
     ] {
         for is_timed_out in [false, true] {
             let mut world = with_job(state, false);
@@ -150,8 +149,7 @@ fn a_job_that_has_not_begun_waits_until_its_node_is_drained_again() {
         assert!(world.pass(1).jobs.is_empty(), "the first pod could still start");
         assert_eq!(world.collect_job_pod().state(), "n1=Acting");
         assert_ne!(world.entry("n1").job_uid, first.job_uid);
-        world.set_job_pod("succeeded").end_job(&first.job, "Complete");
-        assert_eq!(world.settle().state(), "n2=Acting");
+        assert_eq!(world.set_job_pod("succeeded").state(), "n2=Acting");
     }
 }
 
@@ -250,9 +248,9 @@ fn a_retry_deletes_the_old_job_whose_pod_fills_the_quota() {
     let mut world = with_job("pulling", false);
     let template = world.pass(1801).template.take();
     assert!(world.retry("n1").jobs.is_empty());
-    assert!(world.blocked().starts_with("JobTemplate"));
+    assert!(world.collect_job_pod().blocked().starts_with("JobTemplate"));
     world.template = template;
-    assert_eq!(world.collect_job_pod().state(), "n1=Acting");
+    assert_eq!(world.pass(1).state(), "n1=Acting");
 }
 
 #[test]
@@ -389,7 +387,7 @@ fn a_canceled_rollout_waits_for_the_replacement_of_a_control_plane_node() {
 
 impl World {
     /// Makes the pod of the only Job terminate in this state, without running the controllers.
-    fn evict_job_pod(&mut self, state: &str) {
+    pub(super) fn evict_job_pod(&mut self, state: &str) {
         let job = Arc::clone(self.jobs.values().next().unwrap());
         let (status, deleted) = (job_pod_status(state), self.time());
         self.put_job_pod("job", &job, &status);
@@ -431,7 +429,7 @@ fn an_eviction_that_the_controller_has_missed_shows_in_the_failures_of_the_job()
 
 #[test]
 fn the_eviction_of_a_job_pod_that_is_not_at_work_fails_no_node() {
-    for (state, expects_reboot) in [("pulling", false), ("succeeded", false), ("running", true)] {
+    for (state, expects_reboot) in [("pulling", false), ("succeeded", true), ("running", true)] {
         let mut world = with_job(state, expects_reboot);
         world.evict_job_pod(state);
         assert_eq!(

@@ -25,6 +25,7 @@ pub(super) fn job_pod_status(state: &str) -> Value {
         "running" => ("Running", exited(0), json!({"running": {}})),
         "backing off" => ("Running", exited(0), waiting("CrashLoopBackOff")),
         "failed" => ("Failed", exited(0), exited(1)),
+        "killed" => ("Failed", exited(0), exited(143)),
         "succeeded" => ("Succeeded", exited(0), exited(0)),
         _ => panic!("unknown state {state}"),
     };

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
-use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
+use drydock_client::nodemaintenance::{
+    COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, STATUS_ANNOTATION, Stage,
+    WAS_RESTORED_ANNOTATION,
+};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
 pub(super) use drydock_drain::nodes::is_cordoned;
 use drydock_drain::nodes::reboots::BLOCKED_ANNOTATION;
@@ -442,6 +445,10 @@ impl World {
                 if finalizers.is_empty() && self.rollouts[&name].metadata.deletion_timestamp.is_some() {
                     self.rollouts.remove(&name);
                 }
+            }
+            Call::Write(name, Write::MarkRestored(time)) => {
+                let annotations = json!({RESTORED_ANNOTATION: time, WAS_RESTORED_ANNOTATION: time});
+                self.patch_rollout(&name, &json!({"metadata": {"annotations": annotations}}));
             }
             Call::Write(_, Write::CreateMaintenance(mut child)) => {
                 let name = name_of(&*child).to_owned();
