@@ -16,9 +16,10 @@ cut_power() {
   hosts on "$1"
   eventually 120 has_rebooted "$1" "$boot"
 }
-# is_done_by_a_reboot ROLLOUT: n1 goes down as if its Job had rebooted it, and the rollout records that boot's end.
+# is_done_by_a_reboot ROLLOUT: n1 goes down as if its Job had rebooted it, its gate opens, and the rollout records that boot's end.
 is_done_by_a_reboot() {
   cut_power n1
+  kubectl label node n1 "$1=patched"
   as_operator rollout status "$1" --watch --timeout 3m
   as_operator rollout status "$1" --nodes
   as_operator rollout status "$1" --nodes -o json | jq -e --arg before "$boot" --arg after "$(boot_of n1)" \
@@ -134,7 +135,7 @@ mentions 'local: 1 of 1 node done' as_operator rollout cancel local --wait --tim
 
 step "Somebody reboots the node while its Job waits for an image"
 on_node n1 rm /var/log/done /var/log/begun
-start_job unasked late:1 --expect-reboot
+start_job unasked late:1 --expect-reboot --after-gate "patched='unasked' in node.metadata.labels"
 eventually 120 prints Pending job_pods
 cut_power n1
 eventually 60 prints "$(boot_of n1)" rollout_status unasked '.nodes[0].bootID'
@@ -148,7 +149,7 @@ is_done_by_a_reboot unasked
 
 step "The reboot ends a Job's pod before the kubelet has reported its start"
 on_node n1 rm /var/log/begun
-start_job sudden busybox:1 --expect-reboot
+start_job sudden busybox:1 --expect-reboot --after-gate "patched='sudden' in node.metadata.labels"
 # shellcheck disable=SC2016
 timeout 120 bash -c 'until [ -e "$0" ]; do sleep 0.01; done' "/proc/$(cat "$CLUSTER/n1.pid")/root/var/log/begun"
 is_done_by_a_reboot sudden

@@ -312,6 +312,12 @@ async fn a_rollout_begins_no_action_after_complete_or_cancel() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn a_node_that_a_job_patches_and_reboots_is_done_only_on_proof() -> Result<()> {
+    scenario("rollout-proof", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_agent_stops_static_pods_and_delays_a_shutdown_on_its_own_node_only() -> Result<()> {
     scenario("node-agent", 2, &[]).await
 }

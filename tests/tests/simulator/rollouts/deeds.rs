@@ -30,8 +30,11 @@ pub(super) enum Deed {
     Skip,
     DeleteJob,
     DeletePod,
+    /// Evicts the pod of a Job without asking the bridge, often while no controller runs.
+    Evict,
     Debug,
     Reboot,
+    CutPower,
     StopPlugin,
     Restore,
     Cordon,
@@ -40,6 +43,8 @@ pub(super) enum Deed {
     CutOff,
     FailMember,
     FailAction,
+    /// Scripts may outlast their timeout.
+    Dawdle,
     Stick,
     Inhibit,
     TroubleController,
@@ -60,6 +65,7 @@ impl Deed {
         Self::Debug,
         Self::Reboot,
         Self::Reboot,
+        Self::CutPower,
         Self::StopPlugin,
         Self::Restore,
         Self::Cordon,
@@ -133,11 +139,18 @@ impl World<'_> {
         let is_aimed = !matches!(deed, Deed::FailMember | Deed::Cordon | Deed::Hold) && !self.one_in(4);
         let node = child.filter(|_| is_aimed).map_or(any.as_str(), held_by);
         match (deed, child, state.named("Node", node)) {
-            (Deed::FailAction, ..) | (Deed::Complete | Deed::DeleteMaintenance, None, _) => Ok(()),
+            (Deed::FailAction | Deed::Dawdle, ..) | (Deed::Complete | Deed::DeleteMaintenance, None, _) => {
+                Ok(())
+            }
             (Deed::Complete | Deed::DeleteMaintenance, Some(child), _) => {
                 self.end_maintenance(child, deed == Deed::DeleteMaintenance).await
             }
-            (Deed::Cancel | Deed::Pause | Deed::Skip, ..) => self.change_rollout(deed, node).await,
+            (Deed::Cancel | Deed::Pause | Deed::Skip, ..) => {
+                match self.rng.choice(state.all("NodeRollout")) {
+                    Some(rollout) if is_running(rollout) => self.change_rollout(rollout, deed, node).await,
+                    _ => Ok(()),
+                }
+            }
             (Deed::Restore, ..) => self.back_up_or_restore().await,
             (Deed::TroubleController, ..) => {
                 self.trouble_controller();
@@ -169,6 +182,18 @@ impl World<'_> {
         self.trouble(fault, blind);
     }
 
+    async fn evict(&mut self, pod: &Value) -> Result<()> {
+        if self.troubles.is_controller_fit() && self.rng.bool() {
+            let (after_calls, seconds) = (0, self.rng.u64(2..9));
+            self.trouble(Fault::Kill { after_calls, seconds }, RECOVERY * 2);
+        }
+        self.jobs.evict(name(pod));
+        let condition =
+            json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"});
+        self.set_status(pod, json!({"conditions": [condition]})).await?;
+        self.delete(pod, None).await.map(drop)
+    }
+
     pub(super) async fn end_maintenance(&mut self, child: &Value, deletes: bool) -> Result<()> {
         let (node, rollout) = (held_by(child), rollout_of(child).unwrap_or_default());
         self.log(&format!("the operator ends {}", name(child)));
@@ -196,15 +221,7 @@ impl World<'_> {
         }
     }
 
-    async fn change_rollout(&mut self, deed: Deed, node: &str) -> Result<()> {
-        let state = self.state.clone();
-        let Some(rollout) = self
-            .rng
-            .choice(state.all("NodeRollout"))
-            .filter(|one| is_running(one))
-        else {
-            return Ok(());
-        };
+    pub(super) async fn change_rollout(&mut self, rollout: &Value, deed: Deed, node: &str) -> Result<()> {
         let mut skipped = items(&rollout["spec"]["skippedNodes"]).to_vec();
         let spec = match deed {
             Deed::Pause => json!({"paused": true}),
@@ -230,7 +247,14 @@ impl World<'_> {
         // The others must not fail a node, except by a timeout.
         if matches!(
             deed,
-            Deed::Uncordon | Deed::DeleteJob | Deed::DeletePod | Deed::Reboot | Deed::Replace | Deed::CutOff
+            Deed::Uncordon
+                | Deed::DeleteJob
+                | Deed::DeletePod
+                | Deed::Evict
+                | Deed::CutPower
+                | Deed::Reboot
+                | Deed::Replace
+                | Deed::CutOff
         ) {
             self.judge.disturb(node);
         }
@@ -242,13 +266,21 @@ impl World<'_> {
                 self.patch(target, json!({"spec": {"unschedulable": deed == Deed::Cordon}}))
                     .await?;
             }
-            Deed::DeleteJob => self.with_jobs(|jobs| {
-                jobs.retain(|_, job| job["spec"]["template"]["spec"]["nodeName"] != node);
-            }),
+            Deed::DeleteJob => self.delete_jobs_on(node),
+            Deed::Evict => {
+                for pod in state
+                    .pods_on(node)
+                    .into_iter()
+                    .filter(|pod| rollout_of(pod).is_some())
+                {
+                    self.evict(pod).await?;
+                }
+            }
             Deed::DeletePod => {
                 let mut pods = state.pods_on(node);
                 pods.retain(|pod| !is_member(pod) && !name(pod).starts_with("agent"));
                 if let Some(pod) = self.rng.choice(pods) {
+                    self.jobs.excuse(name(pod));
                     self.delete(pod, None).await?;
                 }
             }
@@ -265,6 +297,7 @@ impl World<'_> {
                 self.replace(node).await?;
             }
             Deed::Reboot => drop(self.shut_down(node, None)),
+            Deed::CutPower => self.cut_power(node),
             Deed::StopPlugin => self.stop_plugin().await?,
             Deed::CutOff => self.machine(node).cut_off = until,
             Deed::FailMember => self.machine(node).member_fails = until,

@@ -1,6 +1,6 @@
 //! The machines, which take time to reboot, and their kubelets for all pods but those of Jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -47,6 +47,10 @@ pub(super) struct Machine {
     pub(super) awaits_boot: BTreeSet<String>,
     /// The rollout whose action has shut it down.
     pub(super) rebooted_by: Option<String>,
+    /// The rollout whose script has scheduled a reboot, and the time of that.
+    pub(super) scheduled: Option<(String, Instant)>,
+    /// The rollouts whose script has installed its kernel, each with the time since which that kernel runs.
+    pub(super) kernels: BTreeMap<String, Option<Instant>>,
 }
 
 impl Machine {
@@ -91,18 +95,30 @@ impl World<'_> {
             inhibited: now,
             awaits_boot: BTreeSet::new(),
             rebooted_by: None,
+            scheduled: None,
+            kernels: BTreeMap::new(),
         })
     }
 
-    fn booted(&mut self) -> Value {
-        node_status(true).with(json!({"nodeInfo": {"bootID": format!("{:08x}", self.rng.u32(..))}}))
+    /// The kernel's version has the name of each rollout that has patched it.
+    fn booted(&mut self, node: &str) -> Value {
+        let mut version = "6-".to_owned();
+        for (rollout, since) in &mut self.machine(node).kernels {
+            since.get_or_insert_with(Instant::now);
+            version += rollout;
+        }
+        let info = json!({"bootID": format!("{:08x}", self.rng.u32(..)), "kernelVersion": version});
+        node_status(true).with(json!({"nodeInfo": info}))
     }
 
     /// Adds a new machine, with its node agent and its etcd.
     pub(super) async fn join(&mut self, name: &str, is_replacement: bool) -> Result<()> {
         self.machines.remove(name);
         self.machine(name).is_replacement = is_replacement;
-        let (mut new, mut pods) = (node(name).with(json!({"status": self.booted()})), Vec::new());
+        // A new machine is up to date.
+        let patches = self.scene.rollouts.iter().filter(|_| is_replacement);
+        self.machine(name).kernels = patches.map(|one| (one.name.to_owned(), None)).collect();
+        let (mut new, mut pods) = (node(name).with(json!({"status": self.booted(name)})), Vec::new());
         if self.scene.has_agents() {
             let agent = format!("agent-{name}");
             new = new
@@ -133,6 +149,7 @@ impl World<'_> {
         let machine = self.machine(node);
         machine.power = Power::ShuttingDown(off);
         machine.rebooted_by = rollout.map(str::to_owned);
+        machine.scheduled = None;
         // logind grants no inhibitor during a shutdown.
         machine.inhibited = Instant::now();
         if is_abrupt {
@@ -140,6 +157,13 @@ impl World<'_> {
         }
         self.kill_job_pods(node);
         true
+    }
+
+    pub(super) fn cut_power(&mut self, node: &str) {
+        let until = self.after(1..10);
+        let machine = self.machine(node);
+        (machine.power, machine.scheduled, machine.inhibited) = (Power::Off(until), None, Instant::now());
+        self.kill_job_pods(node);
     }
 
     /// Deletes the machine with its Node and its pods.
@@ -183,13 +207,16 @@ impl World<'_> {
 
     async fn run_machine(&mut self, object: &Value) -> Result<()> {
         let node = name(object);
+        if let Some((rollout, _)) = self.machine(node).scheduled.take_if(|(_, at)| is_due(*at)) {
+            self.shut_down(node, Some(&rollout));
+        }
         match self.machine(node).power {
             Power::ShuttingDown(until) if is_due(until) => {
                 self.machine(node).power = Power::Off(self.after(1..5));
             }
             Power::Off(until) if is_due(until) => {
                 self.log(&format!("{node} has booted"));
-                let (reports_from, status) = (self.after(0..2), self.booted());
+                let (reports_from, status) = (self.after(0..2), self.booted(node));
                 let machine = self.machine(node);
                 (machine.power, machine.cut_off, machine.reports_from) =
                     (Power::On, Instant::now(), reports_from);
@@ -208,6 +235,7 @@ impl World<'_> {
                         self.judge.take_over(node);
                     }
                 }
+                self.judge_gates(object);
                 return self.set_status(object, status).await.map(drop);
             }
             _ => {}

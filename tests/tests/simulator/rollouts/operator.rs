@@ -10,7 +10,7 @@ use drydock_drain::maintenance::node_release::{Mark, release};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::deeds::{RECOVERY, THEIRS};
+use super::deeds::{Deed, RECOVERY, THEIRS};
 use super::machines::Power;
 use super::objects::{
     annotation, entries, held_by, is_ended, is_restored, is_running, items, rollout_of, skips, word,
@@ -140,6 +140,7 @@ impl World<'_> {
     /// Whether no action is at work on the node.
     pub(super) fn is_idle(&self, node: &str) -> bool {
         self.machines[node].power == Power::On
+            && self.machines[node].scheduled.is_none()
             && self.jobs.working_on(node).is_none()
             && self.programs.works_on(node).is_none()
     }
@@ -158,6 +159,10 @@ impl World<'_> {
                 json!({"name": entry["name"], "startTime": entry["startTime"]}),
             );
             if entry["phase"] == "Failed" && !skips(rollout, node) && !retries.contains(&retry) {
+                if self.jobs.working_on(node).is_some() && self.one_in(2) {
+                    let deed = if self.one_in(3) { Deed::Cancel } else { Deed::Skip };
+                    return self.change_rollout(rollout, deed, node).await;
+                }
                 self.log(&format!("the operator retries {node} in {}", name(rollout)));
                 self.judge.allow_repeat(name(rollout), word(&entry["uid"]));
                 retries.retain(|old| old["name"] != node);

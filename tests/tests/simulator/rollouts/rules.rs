@@ -24,12 +24,15 @@ pub(super) const REACTION: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
-    /// A node that counts as done had its action.
+    /// A node that counts as done had its action. A Job's script has run to its end, or a reboot has killed it and has brought the
+    /// kernel for which a gate waited.
     DoneHadAction,
+    /// Drydock ends no working script, and keeps the entry of its node.
+    ScriptRunsOn,
     /// An action, or a Job's retry, begins only on a node that is cordoned and drained.
     OnlyOnDrainedNode,
     /// A rollout acts on a node once, and once more for each retry that the operator asks for. A Job does not repeat the
-    /// work of a deleted pod.
+    /// work of a deleted pod, and starts its script no more often than the template's `backoffLimit` allows.
     OncePerAttempt,
     /// No action begins after its rollout was canceled.
     NoneAfterCancel,
@@ -53,8 +56,9 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::DoneHadAction,
+        Self::ScriptRunsOn,
         Self::OnlyOnDrainedNode,
         Self::OncePerAttempt,
         Self::NoneAfterCancel,
@@ -268,7 +272,8 @@ impl World<'_> {
                 .jobs
                 .working_on(node)
                 .or(self.programs.works_on(node))
-                .or(machine.rebooted_by.as_deref());
+                .or(machine.rebooted_by.as_deref())
+                .or(machine.scheduled.as_ref().map(|(rollout, _)| rollout.as_str()));
             let is_deleted = matches!(machine.power, Power::Deleted(_)) || machine.is_replacement;
             if let Some(rollout) = acting
                 .map(str::to_owned)

@@ -37,11 +37,23 @@ pub(super) enum Action {
     External(Until),
 }
 
+/// How the script of a Job that reboots does so.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Script {
+    /// Whether it reboots at once. Otherwise it schedules the reboot, and exits.
+    pub(super) is_sudden: bool,
+    /// Whether an `After` gate checks that the node runs the kernel that the script installs.
+    pub(super) has_gate: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Rollout {
     pub(super) name: &'static str,
     pub(super) nodes: Vec<String>,
     pub(super) action: Action,
+    pub(super) script: Script,
+    /// That of the Job's template.
+    pub(super) backoff_limit: usize,
     pub(super) limit: usize,
     is_continuous: bool,
     pub(super) action_seconds: i64,
@@ -99,6 +111,11 @@ impl Rollout {
             name,
             nodes,
             action,
+            script: Script {
+                is_sudden: rng.bool(),
+                has_gate: rng.bool() && action == Action::Job { reboots: true },
+            },
+            backoff_limit: rng.usize(..3),
             limit: rng.usize(1..=3),
             is_continuous: rng.u32(..8) == 0,
             action_seconds: if rng.u32(..8) == 0 { 150 } else { 40 },
@@ -117,7 +134,10 @@ impl Rollout {
             }
         };
         let nodes: Vec<_> = self.nodes.iter().map(String::as_str).collect();
+        let expression = format!("node.status.nodeInfo.kernelVersion.contains('{}')", self.name);
+        let gate = json!({"name": "kernel", "when": "After", "expression": expression});
         let rollout = object("NodeRollout", self.name).spec(json!({
+            "gates": Vec::from_iter(self.script.has_gate.then_some(gate)),
             "nodeSelector": node_selector("kubernetes.io/hostname", &nodes), "action": action,
             "maxUnavailable": self.limit, "maxFailed": self.max_failed, "continuous": self.is_continuous,
             "timeouts": {"drainSeconds": DRAIN_SECONDS, "actionSeconds": self.action_seconds, "returnSeconds": RETURN_SECONDS},
@@ -133,8 +153,7 @@ impl Rollout {
             "restartPolicy": if rng.u32(..3) == 0 { "OnFailure" } else { "Never" },
             "initContainers": [{"name": "init", "image": "main"}], "containers": [{"name": "main", "image": "main"}],
         });
-        let job =
-            json!({"backoffLimit": rng.u32(..3), "suspend": rng.u32(..20) == 0, "template": {"spec": pod}});
+        let job = json!({"backoffLimit": self.backoff_limit, "suspend": rng.u32(..20) == 0, "template": {"spec": pod}});
         object("CronJob", self.name)
             .spec(json!({"schedule": "@yearly", "suspend": true, "jobTemplate": {"spec": job}}))
     }
@@ -230,6 +249,9 @@ impl Scene {
         };
         // Prefer the deeds that can interfere with the scene's action or quorum.
         deeds.extend(own.get(rng.usize(..4)));
+        if matches!(rollouts[0].action, Action::Job { .. }) {
+            deeds.extend([Deed::CutPower, Deed::Evict, Deed::Dawdle, Deed::FailAction].get(rng.usize(..5)));
+        }
         deeds.extend((kind < 4 && rng.bool()).then_some(Deed::FailMember));
         deeds.extend(rng.bool().then_some(Deed::Complete).filter(|_| !deeds.is_empty()));
         Self {
