@@ -126,15 +126,18 @@ impl PodAdviser<'_> {
         if is_healthy && since.is_some_and(|since| self.facts.now.duration_since(since) < LONG_WAIT) {
             return vec![first];
         }
-        let mut advice = self.or_patch_maintenances(
-            first,
-            text::SKIP_INTERCEPTORS,
-            &json!({"escalation": {"skipInterceptorsAfterSeconds": 0}}),
-        );
+        let mut advice = vec![first];
         if !order::protections(self.facts).is_empty() {
-            let give_up = self.declare_volumes().into_iter().chain(self.change_options());
-            advice.splice(1..1, std::iter::once(text_only(text::NOT_SKIPPED)).chain(give_up));
+            advice.push(text_only(text::NOT_SKIPPED));
+            advice.extend(self.declare_volumes().into_iter().chain(self.change_options()));
         }
+        let skip = json!({"escalation": {"skipInterceptorsAfterSeconds": 0}});
+        let waits = |one: &&NodeMaintenance| {
+            let escalation = one.spec.escalation.as_ref();
+            escalation.is_none_or(|steps| steps.skip_interceptors_after_seconds != Some(0))
+        };
+        let waiting = self.facts.draining().filter(waits);
+        advice.extend(waiting.flat_map(|one| set_option(one, text::SKIP_INTERCEPTORS, &skip)));
         advice
     }
 

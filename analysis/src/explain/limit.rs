@@ -14,7 +14,7 @@ use super::steps::{Advice, text_only};
 use super::{Explanation, Facts, InterceptorPhase, hooks};
 
 const BLOCKS: &str = "The active step has onFailure: Block, so the pod stays until the step succeeds, even beyond a drainer's \
-    deadline. A spot notice or a shutdown ends that wait, and so does setting onFailure to Continue.";
+    deadline. Only a spot notice, a shutdown or a person's decision, such as a change of onFailure, ends that wait.";
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     limit(facts, explanation).map(|(_, text)| text_only(text))

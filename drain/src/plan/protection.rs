@@ -111,7 +111,7 @@ impl Protection {
                     format!(": {names}")
                 };
                 format!(
-                    "The pod's emptyDir volumes would be lost{names}. No annotation counts, since emptyDirPods is Block."
+                    "The pod's emptyDir volumes would be lost{names}. No annotation counts, nor disposableVolumes, since emptyDirPods is Block."
                 )
             }
         };

@@ -41,8 +41,8 @@ impl PodAdviser<'_> {
         order::protections(self.facts).into_iter().flat_map(|(maintenance, protection)| {
             let field = protection.field();
             let text = format!(
-                "The drain does not evict this pod, because the maintenance's {field} is not Evict. To evict all such pods and \
-                 lose their data for good:"
+                "The drain does not evict this pod unless a hook or an interceptor has saved it, because the maintenance's {field} is \
+                 not Evict. To evict all such pods and lose their data for good:"
             );
             let mut advice = set_option(maintenance, &text, &json!({field: "Evict"}));
             let labels = maintenance.metadata.labels.as_ref();

@@ -124,7 +124,7 @@ fn proposal(facts: &ClusterFacts, pods: &[&ProtectedPod], daemon_sets: &[Protect
     let list = facts.spec.disposable_volumes.iter().flatten().chain(caches);
     let list: Vec<_> = list.take(MAX_ENTRIES).map(String::as_str).collect();
     vec![
-        "Some volumes look like caches, but that is only a guess. Check each name, and then repeat the command with:".to_owned(),
+        "Some volumes look like caches, but that is only a guess. Check each name. To give up just those, repeat the command with:".to_owned(),
         format!("  --disposable-volumes {}", quoted(&list.join(","))),
     ]
 }
@@ -133,8 +133,11 @@ fn proposal(facts: &ClusterFacts, pods: &[&ProtectedPod], daemon_sets: &[Protect
 fn workloads(pods: &[&ProtectedPod]) -> Vec<String> {
     let mut counts = BTreeMap::<_, usize>::new();
     for pod in pods {
+        // The hint at the end of the line must not follow a cache.
+        let mut volumes = pod.volumes.to_vec();
+        volumes.sort_by_key(|name| !pod.caches.contains(name));
         *counts
-            .entry((Reverse(pod.content), &pod.workload, &pod.volumes))
+            .entry((Reverse(pod.content), &pod.workload, volumes))
             .or_default() += 1;
     }
     let shown = counts.iter().take(MOST_WORKLOADS);
