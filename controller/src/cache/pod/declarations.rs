@@ -1,7 +1,6 @@
 //! The interceptors that a pod names itself.
 
 use drydock_machinery::interceptors::Declarations;
-use kube::ResourceExt;
 
 use super::Pod;
 
