@@ -161,8 +161,7 @@ impl Observer {
         }
         if model.is_aborted {
             // The request was deleted, so the decision only needs to know whether the pod is gone or has finished.
-            let target = Target::Present(self.target_pod(&pod));
-            return without_pod(model, target);
+            return without_pod(model, Target::Present(self.target_pod(&pod)));
         }
         let order = if model.interceptors.is_empty() {
             let pod = super::native::without_completed_responders(&pod, request);

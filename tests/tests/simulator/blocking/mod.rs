@@ -147,7 +147,7 @@ impl World<'_> {
                 continue;
             };
             match (self.plot.backup, active_interceptor(request)) {
-                (Backup::Wait, active) if active == "backup.hook.drydock" => {
+                (Backup::Wait, "backup.hook.drydock") => {
                     self.truth.borrow_mut().saved.get_or_insert_with(Instant::now);
                     patch_pod(self.trial, &self.pod, "", json!({}).label(SAVED, "yes")).await?;
                 }

@@ -113,6 +113,7 @@ async fn only_a_blocking_hook_or_interceptor_for_that_pod_lifts_its_protection()
         vec![spec]
     };
     let (block, http) = (Some("Block"), json!({"port": "admin"}));
+    let call = |policy: Option<&str>| hook(&some, json!({"http": http, "onFailure": policy}));
     // The last column has what the blocker names as missing; `None` if the pod's eviction is requested.
     for (rules, hooks, named, missing) in [
         (
@@ -133,18 +134,8 @@ async fn only_a_blocking_hook_or_interceptor_for_that_pod_lifts_its_protection()
             "",
             None,
         ),
-        (
-            vec![],
-            hook(&some, json!({"http": http, "onFailure": block})),
-            "",
-            None,
-        ),
-        (
-            vec![],
-            hook(&some, json!({"http": http})),
-            "",
-            Some("onFailure: Block"),
-        ),
+        (vec![], call(block), "", None),
+        (vec![], call(None), "", Some("onFailure: Block")),
         (
             vec![],
             hook(&some, json!({"http": http, "onFailure": "Continue"})),

@@ -25,7 +25,7 @@ fn a_drainers_deadline_skips_to_the_blocking_interceptor_and_beyond_it_once_it_h
     };
     let at_work = |index| {
         overdue(with(request(Some(index)), index, |one| {
-            one.heartbeat_at = Some(ago(1))
+            one.heartbeat_at = Some(ago(1));
         }))
     };
     assert_eq!(target(&at_work(0), "b.example.com"), Some(1));
