@@ -84,15 +84,15 @@ async fn a_job_needs_the_administrators_consent_and_obeys_pod_security() -> Resu
 }
 
 #[tokio::test]
-async fn either_escalation_ends_a_block_and_the_wait_for_a_slot() -> Result<()> {
+async fn an_escalation_ends_a_failing_hook_and_the_wait_for_a_slot() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    for (name, step) in [
-        ("hook-skip", "skipInterceptorsAfterSeconds"),
-        ("hook-ignore", "ignoreBudgetsAfterSeconds"),
+    for (name, policy, step) in [
+        ("hook-skip", "Block", "skipInterceptorsAfterSeconds"),
+        ("hook-ignore", "Retry", "ignoreBudgetsAfterSeconds"),
     ] {
         let mut app = App::new(&cluster, cluster.scope(name).await?).await?;
         let pods = app.deploy(members(2)).await?;
-        let never = json!({"wait": {}, "timeoutSeconds": 1, "onFailure": "Block", "group": {}});
+        let never = json!({"wait": {}, "timeoutSeconds": 1, "onFailure": policy, "group": {}});
         app.install(hook(DB, never)).await?;
         let drain = path_of(&app.create(maintenance(name, &[&app.node("a")])).await?);
         app.shows(&drain, "HookFailed").await?;
