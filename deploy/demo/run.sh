@@ -167,7 +167,7 @@ show() {
   kubectl "$@" 2>&1 |
     sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see how workloads/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
     sed -e '/is draining already$/d' -e '/^ *heartbeat /d' -e '/^A workload that opts in/d' -e '/^Slowest to evict/d' |
-    sed -e '/^ *Drydock does not start a replacement/,/opt in to surges/d' |
+    sed -e '/^ *Drydock does not start a replacement/,/opt in to surges/d' -e '/^ *The active step has onFailure/,$d' |
     sed -e 's/^/    /' -e 's/^\( *\)\(Since [^.]*\.\) /\1\2\n\1/' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
     sed -e '/ Nothing recreates the$/{N;s/ \(Nothing recreates the\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
 }
