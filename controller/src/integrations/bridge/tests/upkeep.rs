@@ -102,7 +102,9 @@ async fn when_cluster_autoscaler_gives_up_only_a_surge_or_hand_over_that_has_beg
         }
         let stores = stores(pod, Some(request));
         if let Some(action) = action {
-            stores.hooks.put(typed(hook(action, "Running", "uid-1")));
+            let mut hook = hook(action, "Running", "uid-1");
+            hook["status"]["slots"][0]["attempt"] = json!(1);
+            stores.hooks.put(typed(hook));
         }
         assert_eq!(
             withdraws(stores, node_patch, Mode::Drains).await,

@@ -158,8 +158,7 @@ fn the_count_of_actions_that_release_0_2_stored_becomes_one_of_nodes() {
     annotations.retain(|key, _| !key.starts_with(FINISHED_ANNOTATION_PREFIX));
     world.nodes.insert("n1".to_owned(), node.into());
     let mut rollout = json!(*world.rollouts["r"]);
-    let stored =
-        json!({"counts": {"done": 7, "total": 7, "stillTriggered": null}, "stillTriggeredNodes": null});
+    let stored = json!({"counts": {"done": 7, "total": 7, "stillTriggered": null}, "stillTriggeredNodes": null, "outcomes": null, "finishedNodes": null});
     merge(&mut rollout["status"], &stored);
     world.rollouts.insert("r".to_owned(), Arc::new(typed(rollout)));
     assert_eq!(world.pass(1).tally(), r#"2/2 ["n2"]"#);
