@@ -1124,7 +1124,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.14.0"}
-      annotations: {"checksum/controller":"cce67b9d596bb5c19605045be872e891e56a84a78a3afb0c7f59abedabe8a48e"}
+      annotations: {"checksum/controller":"37747d388ffe7458a7f086c1bde2bdc6f5636cad52748a9e883cd29569e5a9f3"}
     spec:
       serviceAccountName: drydock-installer
       priorityClassName: "system-cluster-critical"
