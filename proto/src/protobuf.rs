@@ -121,7 +121,7 @@ mod tests {
         for field in message.fields {
             let place = format!("{place}.{}", field.name);
             let mut schema = &properties[field.name];
-            let is_list = schema["type"] == "array";
+            let is_list = stripped(schema)["type"] == "array";
             assert_eq!(field.is_repeated, is_list, "{place}");
             if is_list {
                 schema = &schema["items"];
