@@ -84,8 +84,8 @@ pub struct DrainOptions {
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "grace_period")]
     pod_grace_period: Option<i32>,
     /// Once the drain has run this long, evict pods without waiting for surges, hooks or other interceptors; 0 does so at
-    /// once. PDBs still apply. Warning: this applies to the pods on all nodes of the drain, not only to a blocked pod,
-    /// and it also evicts pods that are marked do-not-disrupt.
+    /// once. PDBs still apply, and a protected pod still waits for the hook that saves its data. Warning: this applies to the
+    /// pods on all nodes of the drain, not only to a blocked pod, and it also evicts pods that are marked do-not-disrupt.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     skip_interceptors_after: Option<i32>,
     /// Once the drain has run this long, delete pods instead of evicting them; 0 does so at once. Warning: this bypasses

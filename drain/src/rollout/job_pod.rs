@@ -1,5 +1,6 @@
 //! How far the pod of a NodeRollout's Job has come. That decides whether the Job may still be withdrawn.
 
+use drydock_client::noderollout::{Gate, GateTime, NodeRollout};
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 
 use crate::pods;
@@ -80,6 +81,12 @@ pub fn were_killed<'a>(containers: impl Iterator<Item = &'a ContainerState>) -> 
         Some(is_signaled || is_lost(state))
     });
     failures.min() == Some(true)
+}
+
+/// The gates that can prove the success of a Job whose pod the reboot has killed.
+pub fn proving_gates(rollout: &NodeRollout) -> impl Iterator<Item = &Gate> {
+    let gates = rollout.spec.gates.iter();
+    gates.filter(|gate| gate.when == GateTime::After && gate.is_on_node() && !gate.is_guard())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ mod trigger;
 
 pub use activity::{NodeActivity, UnavailableReason};
 pub use blocked::{BlockedNodes, PdbPod};
-pub use job_pod::{PodProgress, were_killed};
+pub use job_pod::{PodProgress, proving_gates, were_killed};
 pub use node_metadata::RolloutNodeMetadata;
 pub use own_nodes::OwnNodes;
 pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};

@@ -84,8 +84,8 @@ impl fmt::Display for Assumption {
             Self::EmptyDirs { workloads, protected } => write!(
                 f,
                 "Workloads with emptyDir volumes: {workloads}. kubectl drain stops at them without --delete-emptydir-data, and \
-                 Drydock's own drain at {protected} of them without --emptydir-pods=evict. Other drainers destroy the volumes; \
-                 -o wide names them."
+                 Drydock's own drain at {protected} of them without --emptydir-pods=evict. Other drainers destroy the volumes, \
+                 but wait for a hook with onFailure: Block. -o wide names the workloads."
             ),
             Self::Admitted => f.write_str("check assumes that admission webhooks and policies accept new pods, and that their images, ServiceAccounts, PriorityClasses, RuntimeClasses, Secrets and ConfigMaps still exist."),
             Self::NoSpareNode => f.write_str("check assumes that no spare node is added. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),

@@ -52,25 +52,29 @@ pub(crate) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
 
 /// The warning that the control plane cannot do without this node, which is among the nodes to drain.
 pub(crate) fn control_plane_risk(facts: &ClusterFacts, node: &Node) -> Option<Finding> {
-    let cause = control_plane::peers(node, &facts.all_nodes)
-        .into_iter()
-        .find_map(|peer| {
-            let name = peer.metadata.name.as_deref()?;
-            if facts.nodes.iter().any(|drained| drained == name) {
-                return Some(format!("{name} is drained at the same time"));
-            }
-            let maintenances: Vec<_> = facts.maintenances.iter().collect();
-            if let Some(cause) = control_plane::outage(&NodeActivity::of(&[], &maintenances, &[peer]), peer) {
-                return Some(format!("{name} is {cause}"));
-            }
-            let mut pods = facts.all_pods.iter();
-            let broken = pods.find(|pod| pod.is_broken_static_pod && &*pod.node == name)?;
-            Some(format!(
-                "{name} has the unready static pod {}/{}",
-                broken.namespace(),
-                broken.name
-            ))
-        })?;
+    let peers = control_plane::peers(node, &facts.all_nodes);
+    if peers.is_empty() {
+        return None;
+    }
+    let maintenances: Vec<_> = facts.maintenances.iter().collect();
+    let activity = NodeActivity::of(&[], &maintenances, &peers);
+    let broken_pods = facts.all_pods.iter().filter(|pod| pod.is_broken_static_pod);
+    let broken_pods: Vec<_> = broken_pods.collect();
+    let cause = peers.iter().find_map(|peer| {
+        let name = peer.metadata.name.as_deref()?;
+        if facts.nodes.iter().any(|drained| drained == name) {
+            return Some(format!("{name} is drained at the same time"));
+        }
+        if let Some(cause) = control_plane::outage(&activity, peer) {
+            return Some(format!("{name} is {cause}"));
+        }
+        let broken = broken_pods.iter().find(|pod| &*pod.node == name)?;
+        Some(format!(
+            "{name} has the unready static pod {}/{}",
+            broken.namespace(),
+            broken.name
+        ))
+    })?;
     let message = format!(
         "Control-plane node {cause}. Do not power off or reboot a second one: etcd could lose its quorum."
     );

@@ -197,7 +197,12 @@ impl RolloutFollower<'_> {
             ProgressDisplay::Screen(frame) => {
                 let (columns, rows) = Terminal::size();
                 let size = (columns, rows.saturating_sub(1).max(3));
-                frame.draw(&text::screen(progress, now, size, Terminal::detect().colour))
+                frame.draw(&text::screen(
+                    progress,
+                    now,
+                    (size.0, Some(size.1)),
+                    Terminal::detect().colour,
+                ))
             }
             ProgressDisplay::Lines => {
                 let before = self.before.as_ref().map(|(_, before)| before);

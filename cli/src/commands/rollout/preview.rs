@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
-use drydock_client::noderollout::{Gate, GateTime, NodeRollout, Phase};
+use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
 use drydock_drain::nodes::reboots;
-use drydock_drain::rollout::{NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_control_plane};
+use drydock_drain::rollout::{
+    NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_control_plane, proving_gates,
+};
 use drydock_machinery::expression::EvaluateError;
 use drydock_machinery::rollout::{CompiledTrigger, Gates, Windows, max_unavailable};
 use jiff::Timestamp;
@@ -155,9 +157,8 @@ impl<'a> Preview<'a> {
     }
 
     fn reboots_without_gate(&self) -> Option<String> {
-        let spec = &self.rollout.spec;
-        let is_proof = |gate: &Gate| gate.when == GateTime::After && gate.is_on_node() && !gate.is_guard();
-        (spec.action.job.as_ref()?.expect_reboot == Some(true) && !spec.gates.iter().any(is_proof)).then(|| {
+        let expects_reboot = self.rollout.spec.action.job.as_ref()?.expect_reboot == Some(true);
+        (expects_reboot && proving_gates(self.rollout).next().is_none()).then(|| {
             "a node fails if the reboot kills the Job's script. Delay the reboot, as with shutdown -r +1, so that the script \
              can exit with 0. Or add an --after-gate that only a patched node passes."
                 .to_owned()

@@ -71,12 +71,7 @@ pub(super) async fn run(
 async fn one(session: &Session, name: &str, is_wide: bool, clock: &dyn Clock) -> Result<String, Error> {
     let (rollout, progress) = observe(session, name, clock).await?;
     let columns = if is_wide { usize::MAX } else { Terminal::size().0 };
-    let mut lines = text::screen(
-        &progress,
-        clock.now(),
-        (columns, usize::MAX),
-        Terminal::detect().colour,
-    );
+    let mut lines = text::screen(&progress, clock.now(), (columns, None), Terminal::detect().colour);
     if !advise(&rollout, &progress, &SkippableNodes::default(), clock.now()).is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         lines.push(format!("What you can do: {explain}"));

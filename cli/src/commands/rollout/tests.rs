@@ -205,7 +205,7 @@ fn an_idle_rollout_says_what_it_waits_for() {
         for (one, is_said) in [(&idle, true), (&working, false)] {
             for shown in [
                 text::explanation(one, now(), 120, Colour::Off),
-                text::screen(&one.progress, now(), (120, 24), Colour::Off).join("\n"),
+                text::screen(&one.progress, now(), (120, Some(24)), Colour::Off).join("\n"),
                 text::changes(None, &one.progress, now()).join("\n"),
                 text::overview(std::slice::from_ref(&one.progress), now(), false),
                 json!(one)["awaited"].to_string(),
@@ -228,7 +228,7 @@ fn a_node_that_is_still_triggered_is_named_and_not_shown_as_done() {
     for (shown, done) in [
         (text::explanation(&one, now(), 120, Colour::Off), in_words),
         (
-            text::screen(progress, now(), (120, 24), Colour::Off).join("\n"),
+            text::screen(progress, now(), (120, Some(24)), Colour::Off).join("\n"),
             in_words,
         ),
         (text::changes(None, progress, now()).join("\n"), in_words),
@@ -306,9 +306,9 @@ fn progress_is_shown_as_a_screen_as_lines_and_as_a_table() {
     let all = [waiting("Window"), busy("The PDB allows no disruption.")].map(|one| RolloutProgress::of(&one));
     let [before, after] = &all;
     let parts = [
-        text::screen(before, now(), (80, 24), Colour::Off),
-        text::screen(after, now(), (80, 24), Colour::Off),
-        text::screen(after, now(), (40, 7), Colour::Off),
+        text::screen(before, now(), (80, Some(24)), Colour::Off),
+        text::screen(after, now(), (80, Some(24)), Colour::Off),
+        text::screen(after, now(), (40, Some(7)), Colour::Off),
         text::changes(None, before, now()),
         text::changes(Some(before), after, now()),
         vec![text::overview(&all, now(), true)],
@@ -326,7 +326,7 @@ fn the_text_of_users_neither_controls_the_terminal_nor_passes_for_advice() {
     let progress = std::slice::from_ref(&explained.progress);
     for text in [
         text::explanation(&explained, now(), 30, Colour::Off),
-        text::screen(&explained.progress, now(), (200, 24), Colour::Off).join("\n"),
+        text::screen(&explained.progress, now(), (200, Some(24)), Colour::Off).join("\n"),
         text::overview(progress, now(), true),
     ] {
         assert!(!text.contains('\u{1b}'), "{text}");

@@ -26,11 +26,11 @@ const WIDEST_TRIGGER: usize = 40;
 pub(crate) fn screen(
     progress: &RolloutProgress,
     now: Timestamp,
-    (columns, rows): (usize, usize),
+    (columns, rows): (usize, Option<usize>),
     colour: Colour,
 ) -> Vec<String> {
     let line = |style, text: &str| colour.paint(style, &cut(text, columns));
-    let quoted_width = if rows == usize::MAX { usize::MAX } else { columns };
+    let (quoted_width, rows) = rows.map_or((usize::MAX, usize::MAX), |rows| (columns, rows));
     let quote = |text: &str| (!text.is_empty()).then(|| cut(&format!("      | {text}"), quoted_width));
     let mut heading = format!(
         "{} ({}, created {} ago)",

@@ -231,8 +231,8 @@ impl Observer {
         let can_restart = active.any(|name| !deadlines::delays_eviction(name))
             && !request.is_cancellation_forbidden()
             && requesters.all(|name| [EVICTION_BRIDGE_REQUESTER, NODE_MAINTENANCE_REQUESTER].contains(&name));
-        let missed = blocking::awaited(&self.context.stores, request, pod, self.context.clock.now());
-        let Some(missed) = missed.filter(|_| can_restart) else {
+        let awaited = || blocking::awaited(&self.context.stores, request, pod, self.context.clock.now());
+        let Some(missed) = can_restart.then(awaited).flatten() else {
             return Ok(None);
         };
         let order = self

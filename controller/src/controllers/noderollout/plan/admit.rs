@@ -418,7 +418,8 @@ fn start<'a>(
         && !RolloutNodeMetadata::is_done(node, uid_of(rollout))
         && limits.activity.unavailable(node) == limits.activity.unavailable(cached)
         && other_maintenance(limits, rollout, member, node).is_none()
-        && unfinished_pod(rollout, pass.pods(&PodScope::OnNode(member.name.to_owned()))?).is_none();
+        && (rollout.spec.action.job.is_none()
+            || unfinished_pod(rollout, pass.pods(&PodScope::OnNode(member.name.to_owned()))?).is_none());
     // The start time identifies an attempt, so a retry must start at least a second after the start of the failed attempt.
     let earliest = member
         .entry

@@ -70,13 +70,15 @@ pub(super) struct NodePods<'a> {
 }
 
 impl<'a> NodePods<'a> {
-    /// Keeps only the DaemonSet pods and static pods that were ready when the node's drain started.
+    /// Keeps only the DaemonSet pods and static pods that were ready when the node's drain started. A status entry from an older
+    /// release does not record which were ready, so then all DaemonSet pods are kept.
     pub(super) fn of(entry: &'a RolloutNode, mut pods: Vec<Arc<Pod>>) -> Self {
-        pods.retain(|pod| {
-            entry.ready_at_start.iter().any(|before| {
+        pods.retain(|pod| match &entry.ready_at_start {
+            Some(before) => {
                 daemon_set(pod).is_some_and(|name| before.daemon_sets.contains(&name))
                     || static_pod(pod).is_some_and(|name| before.static_pods.contains(&name))
-            })
+            }
+            None => daemon_set(pod).is_some(),
         });
         Self { entry, pods }
     }

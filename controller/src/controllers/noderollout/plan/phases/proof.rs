@@ -4,8 +4,9 @@
 //! The proof is a pod that has succeeded undisturbed. A script that reboots at once cannot exit, so for a pod that a reboot has
 //! killed, the `After` gates on the node stand in, if they were false when the Job was created.
 
-use drydock_client::noderollout::{GateTime, JobResult, NodeReason, NodeRollout};
+use drydock_client::noderollout::{JobResult, NodeReason, NodeRollout};
 use drydock_drain::placement::is_node_ready;
+use drydock_drain::rollout::proving_gates;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 
@@ -81,9 +82,7 @@ pub(super) fn after_kill(
 ) -> Result<Step, NeedsRead> {
     let (pass, rollout) = (attempt.pass, attempt.rollout);
     let cause = format!("The pod of Job {name} was killed or evicted");
-    let gates = rollout.spec.gates.iter();
-    let gates = gates.filter(|gate| gate.when == GateTime::After && gate.is_on_node());
-    let gates = gates.map(|gate| (&gate.name, gate_digest(&gate.expression)));
+    let gates = proving_gates(rollout).map(|gate| (&gate.name, gate_digest(&gate.expression)));
     let gates: Vec<_> = gates
         .filter(|(_, digest)| attempt.entry.false_gates.contains(digest))
         .collect();

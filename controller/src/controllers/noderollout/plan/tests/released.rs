@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drydock_client::noderollout::{COMPLETE, EXEC_ANNOTATION, REBOOT_ANNOTATION};
+use drydock_client::noderollout::{COMPLETE, EXEC_ANNOTATION, FAILED_ANNOTATION, Phase, REBOOT_ANNOTATION};
 use kube::ResourceExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -11,7 +11,31 @@ use super::pods::job_pod_status;
 use super::world::{Objects, World};
 use crate::fixtures::typed;
 
+/// The fields that 0.11.0 stored in the status, and in an item of `status.nodes`.
+const STATUS_FIELDS: &str = "observedGeneration counts nodes nextWindow jobTemplateHash conditions breaker blockedCause \
+    blockedGate stillTriggeredNodes";
+const ENTRY_FIELDS: &str = "name uid phase startTime phaseTime maintenance job bootID readyTime reason message \
+    maintenanceUID jobUID replacement workloads readyAtStart cause gate replacementNeedsAction";
+
 impl World {
+    /// Reduces the status to what 0.11.0 would have stored.
+    fn store_as_0_11(&mut self) -> &mut Self {
+        let keep = |object: &mut Value, fields: &str| {
+            let fields: Vec<_> = fields.split_whitespace().collect();
+            object
+                .as_object_mut()
+                .unwrap()
+                .retain(|name, _| fields.contains(&name.as_str()));
+        };
+        let mut rollout = json!(*self.rollouts["r"]);
+        keep(&mut rollout["status"], STATUS_FIELDS);
+        for entry in rollout["status"]["nodes"].as_array_mut().unwrap() {
+            keep(entry, ENTRY_FIELDS);
+        }
+        self.rollouts.insert("r".to_owned(), Arc::new(typed(rollout)));
+        self
+    }
+
     /// Reduces the status to what 0.13.0 would have stored.
     fn store_as_released(&mut self) -> &mut Self {
         let mut rollout = json!(*self.rollouts["r"]);
@@ -177,4 +201,54 @@ fn a_node_finishes_with_one_action_in_whichever_phase_the_upgrade_finds_it() {
             );
         }
     }
+}
+
+#[test]
+fn a_stored_node_whose_pod_still_waits_is_not_done_by_somebody_elses_reboot() {
+    let mut world = World::new(1, &json!({"action": job(true)}));
+    world.settle().set_job_pod("pulling").store_as_0_11().boot("n1");
+    assert_eq!(
+        (world.pass(1).state().as_str(), world.jobs.len()),
+        ("n1=Acting", 1)
+    );
+}
+
+#[test]
+fn a_stored_node_that_reached_verifying_without_the_success_of_its_command_fails() {
+    for (annotations, expected) in [
+        (json!({}), "n1=Failed/MaintenanceEnded"),
+        (
+            json!({EXEC_ANNOTATION: "started", FAILED_ANNOTATION: "exit 1"}),
+            "n1=Failed/ActionFailed",
+        ),
+    ] {
+        let mut world = World::new(1, &json!({}));
+        let mut entry = world.use_exec().store_as_0_11().entry("n1");
+        entry.phase = Phase::Verifying;
+        world.patch_maintenance(
+            &entry.maintenance,
+            &json!({"metadata": {"annotations": annotations}}),
+        );
+        world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
+        assert_eq!(world.complete("n1").state(), expected);
+    }
+}
+
+#[test]
+fn a_stored_node_that_failed_for_lack_of_a_replacement_is_done_after_a_retry() {
+    let mut world = World::new(1, &json!({"action": until("Deleted")}));
+    world.settle().nodes.clear();
+    world.settle().pass(901).store_as_0_11().add_node("late");
+    assert_eq!(world.retry("n1").done_count(), 1);
+}
+
+#[test]
+fn a_stored_node_that_names_no_ready_pods_waits_for_every_daemon_set_pod() {
+    let mut world = World::new(1, &json!({}));
+    world.put_pod("logs", "DaemonSet", "n1", true);
+    let mut entry = world.settle().entry("n1");
+    entry.ready_at_start = None;
+    world.patch_rollout("r", &json!({"status": {"nodes": [entry]}}));
+    world.put_pod("logs", "DaemonSet", "n1", false);
+    assert_eq!(world.complete("n1").state(), "n1=Verifying/DaemonSetNotReady");
 }
