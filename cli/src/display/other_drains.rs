@@ -94,7 +94,7 @@ fn describe_attempts(drain: &OtherDrain<'_>, now: Timestamp) -> Option<String> {
     }
     match &drain.latest {
         Some((user, attempts)) => {
-            let age = ago(Some(attempts.last?), now);
+            let age = ago(Some(attempts.last), now);
             Some(format!(
                 "The last recorded eviction attempt was {age} ago, by {user}."
             ))

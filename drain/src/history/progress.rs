@@ -92,7 +92,7 @@ impl NodeDrainProgress {
     /// cordon, as when a PDB rejects the eviction of a pod that has no request.
     fn is_attempted(&self, now: Timestamp) -> bool {
         let mut recent = self.attempts.iter().filter(|one| !one.has_paused(now));
-        recent.any(|one| one.last.is_some() && one.last >= self.drained_node.signaled_at)
+        recent.any(|one| Some(one.last) >= self.drained_node.signaled_at)
     }
 }
 
@@ -125,7 +125,7 @@ impl History {
             if let Some(requested) = progress.requested {
                 drain.started = drain.started.min(drained_node.drain_start(requested));
             }
-            let attempted = progress.attempts.as_ref().and_then(|one| one.last);
+            let attempted = progress.attempts.as_ref().map(|one| one.last);
             let last_sign = attempted.map_or(drain.ended, |at| at.max(drain.ended));
             if progress.is_waiting()
                 || now.duration_since(last_sign) < IDLE_TIMEOUT

@@ -141,7 +141,7 @@ impl DrainerStopDetector {
             let Some(mut run) = known.or_else(|| Some(DelayedDrainerRun::new(progress, begun?, now))) else {
                 continue;
             };
-            run.record_attempt(attempts.and_then(|one| one.last), now);
+            run.record_attempt(attempts.map(|one| one.last), now);
             if progress.delayed_since.is_some() {
                 (run.delayed_until, run.has_deadline) = (now, progress.has_deadline);
                 stops.extend(run.stopped_at(now).and_then(|last| run.report_once(last, false)));

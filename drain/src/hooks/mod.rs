@@ -23,7 +23,7 @@ pub use self::evaluation::HookEvaluation;
 pub use self::expression_budget::ExpressionBudget;
 pub use self::ranking::{EvictionRank, EvictionRanking, REQUEST_ARRIVAL_WAIT};
 pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_without_limit};
-use crate::phrases::{self, InterceptorOutcome};
+use crate::phrases::InterceptorOutcome;
 use crate::pods::start::PodStart;
 use crate::text::{shell, times};
 
@@ -157,17 +157,17 @@ pub fn without_action(spec: &EvictionHookSpec, start: PodStart) -> Option<String
 
 /// The message of a slot whose Job has run and failed.
 pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
-    let log = shell::job_log(namespace, job);
-    phrases::job_failure(job, &format!("{cause} See: {log}"))
+    format!(
+        "Job {job} failed: {cause} See: {}",
+        shell::job_log(namespace, job)
+    )
 }
 
 /// The command that prints the log of the slot's last Job. `None` if the slot names no Job. Also `None` if the slot has failed
 /// for a reason other than its Job's failure, as when the Job could not be created, or was deleted at its timeout.
 pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
-    let exists = match (&slot.phase, &slot.cause) {
-        (Phase::Failed, Some(cause)) => *cause == SlotCause::JobFailed,
-        // Earlier releases store no cause, so recognize a failed Job by the message.
-        (Phase::Failed, None) => phrases::is_job_failure(&slot.message, &slot.job),
+    let exists = match slot.phase {
+        Phase::Failed => slot.cause == Some(SlotCause::JobFailed),
         _ => !slot.job.is_empty(),
     };
     exists.then(|| shell::job_log(namespace(hook), &slot.job))

@@ -93,8 +93,7 @@ impl<'a> OtherDrain<'a> {
         let longest_pause = SignedDuration::from_mins(if is_prompt { 5 } else { 15 });
         let may_resume = attempts.iter().any(|(user, one)| {
             let caller = drainers::of_user(user);
-            one.last
-                .is_none_or(|last| now.duration_since(last) < longest_pause)
+            now.duration_since(one.last) < longest_pause
                 && !one.has_given_up(node, &DrainEvidence { caller, ..evidence }, now)
         });
         let is_at_work = match drain.drainer.timeout {

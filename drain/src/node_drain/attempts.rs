@@ -30,9 +30,9 @@ pub struct Attempts {
     pub since: Timestamp,
     /// When the record expires, unless there is another attempt.
     pub until: Timestamp,
-    /// The time of the last recorded attempt. Release 0.3 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last: Option<Timestamp>,
+    /// The time of the last recorded attempt.
+    #[serde(default)]
+    pub last: Timestamp,
     /// The UID of the pod that the last recorded attempt was for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
@@ -66,7 +66,7 @@ impl Attempts {
 
     /// Whether the user's last recorded attempt is at least [`PAUSE`] old.
     pub fn has_paused(&self, now: Timestamp) -> bool {
-        self.last.is_some_and(|last| now.duration_since(last) >= PAUSE)
+        now.duration_since(self.last) >= PAUSE
     }
 
     /// Whether the user has abandoned its drain although pods are left. Its attempts must have paused. In addition, its time
@@ -98,6 +98,6 @@ impl Attempts {
     /// Whether the last recorded attempt is so old that the next attempt must be recorded. Otherwise the user would soon seem to
     /// have paused.
     pub fn is_stale(&self, now: Timestamp) -> bool {
-        self.last.is_none_or(|last| now.duration_since(last) >= PAUSE / 3)
+        now.duration_since(self.last) >= PAUSE / 3
     }
 }

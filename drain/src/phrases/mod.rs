@@ -148,15 +148,6 @@ pub(crate) fn is_hook_success(message: &str) -> bool {
         .any(|start| message.starts_with(start))
 }
 
-/// The message of a hook's slot whose Job has run and failed.
-pub(crate) fn job_failure(job: &str, cause: &str) -> String {
-    format!("Job {job} failed: {cause}")
-}
-
-pub(crate) fn is_job_failure(message: &str, job: &str) -> bool {
-    message.starts_with(&job_failure(job, ""))
-}
-
 const PREEMPTOR: &str = ", where a pod of ";
 
 /// Adds to a sentence about a node that a pod of the workload `preemptor`, which is `NAMESPACE/NAME`, needed room there.

@@ -6,7 +6,7 @@ type Reader = fn(&str) -> bool;
 #[test]
 fn each_phrase_keeps_its_words_and_only_its_own_reader_finds_it() {
     let end = Timestamp::from_millisecond(60_500).unwrap();
-    let phrases: [(String, &str, Reader); 11] = [
+    let phrases: [(String, &str, Reader); 10] = [
         (
             node_wait("for load balancers"),
             "Waiting for load balancers.",
@@ -40,11 +40,6 @@ fn each_phrase_keeps_its_words_and_only_its_own_reader_finds_it() {
             resumed_wait("ci", "Busy."),
             "The wait of EvictionHook ci has begun again. Busy.",
             |text| is_resumed_wait(text, "ci") && !is_resumed_wait(text, "c"),
-        ),
-        (
-            job_failure("j-1", "exit code 1."),
-            "Job j-1 failed: exit code 1.",
-            |text| is_job_failure(text, "j-1") && !is_job_failure(text, "j"),
         ),
         (
             slow_admission("it timed out"),

@@ -59,13 +59,6 @@ impl<'a> AntiAffinity<'a> {
         }
     }
 
-    /// Whether only pods of the pod's own namespace can matter.
-    pub fn is_within_namespace(&self) -> bool {
-        self.terms.iter().all(|term| {
-            term.namespaces.is_none() && term.listed().iter().all(|name| name == namespace_of(self.pod))
-        })
-    }
-
     /// The domains of the nodes of those `others` that a term selects. Of a namespace that `namespaces` does not know, only
     /// the label with its name is matched.
     pub fn taken_domains<'n>(
@@ -158,40 +151,35 @@ mod tests {
             )
         });
         let blog: Namespace = from_value(json!({"metadata": {"labels": {"team": "b"}}})).unwrap();
-        for (changes, expected, is_within_namespace) in [
-            (json!({}), "shop", true),
-            (json!({"namespaces": []}), "shop", true),
-            (json!({"namespaces": ["shop"]}), "shop", true),
-            (json!({"namespaces": ["blog"]}), "blog", false),
-            (json!({"namespaceSelector": {}}), "shop blog unread", false),
+        for (changes, expected) in [
+            (json!({}), "shop"),
+            (json!({"namespaces": []}), "shop"),
+            (json!({"namespaces": ["shop"]}), "shop"),
+            (json!({"namespaces": ["blog"]}), "blog"),
+            (json!({"namespaceSelector": {}}), "shop blog unread"),
             (
                 json!({"namespaceSelector": {"matchLabels": {"team": "b"}}}),
                 "blog",
-                false,
             ),
             (
                 json!({"namespaceSelector": {"matchLabels": {NAME_LABEL: "unread"}}}),
                 "unread",
-                false,
             ),
             (
                 json!({"namespaces": ["shop"], "namespaceSelector": {"matchLabels": {"team": "b"}}}),
                 "shop blog",
-                false,
             ),
             (
                 json!({"namespaceSelector": {}, "matchLabelKeys": ["version", "absent"]}),
                 "shop unread",
-                false,
             ),
             (
                 json!({"namespaceSelector": {}, "mismatchLabelKeys": ["version", "absent"]}),
                 "blog",
-                false,
             ),
-            (json!({"labelSelector": {"matchLabels": {"app": "db"}}}), "", true),
-            (json!({"labelSelector": null}), "", true),
-            (json!({"topologyKey": "zone"}), "", true),
+            (json!({"labelSelector": {"matchLabels": {"app": "db"}}}), ""),
+            (json!({"labelSelector": null}), ""),
+            (json!({"topologyKey": "zone"}), ""),
         ] {
             let mut term = json!({"topologyKey": "host", "labelSelector": {"matchLabels": {"app": "web"}}});
             term.as_object_mut()
@@ -207,7 +195,6 @@ mod tests {
                 .filter(|node| taken.contains(node));
             let names: Vec<&str> = nodes.filter_map(|node| node.metadata.name.as_deref()).collect();
             assert_eq!(names.join(" "), expected, "{changes}");
-            assert_eq!(rules.is_within_namespace(), is_within_namespace, "{changes}");
         }
     }
 }

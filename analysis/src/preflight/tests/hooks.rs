@@ -90,7 +90,7 @@ fn a_hook_is_described_with_its_slots_and_needs_a_pdb() {
         .says("CronJob handover, for up to 10m");
     let protected = hooked("ab").pdb(2, 1);
     let slot = json!({"pod": "web-1", "uid": "1", "phase": "Failed", "job": "j", "nextAttemptTime": PAST,
-        "message": drydock_drain::hooks::job_failure("shop", "j", "exit code 1.")});
+        "cause": "JobFailed"});
     let failed = protected.with("hooks.0.status.slots", json!([slot]));
     failed
         .finds("?HookGroupExhausted Hook Protected")

@@ -11,7 +11,7 @@ use drydock_analysis::explain::{Advice, text_only, with_command};
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
     BlockedReason, Cause, EXEC_ANNOTATION, EXEC_SUCCEEDED, Gate, GateTime, NodeReason, NodeRollout, Phase,
-    RolloutNode, TRIGGER_GUARD, Until,
+    RolloutNode, Until,
 };
 use drydock_drain::rollout::{
     NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, uses_exec,
@@ -373,13 +373,6 @@ impl RolloutAdviser<'_> {
     }
 
     fn before_gates(&self) -> Vec<Advice> {
-        let spec = &self.rollout.spec;
-        if spec.trigger.is_none() && spec.gates.iter().any(|gate| gate.name == TRIGGER_GUARD) {
-            return vec![text_only(
-                "An older release of Drydock has dropped the rollout's trigger. The rollout is blocked, since it would \
-                 otherwise drain every selected node. Upgrade Drydock, and repeat rollout start with --when.",
-            )];
-        }
         let Some(closed) = self.closed_gate(&GateTime::Before, &self.details()) else {
             return self.all_gates(&GateTime::Before);
         };

@@ -466,7 +466,6 @@ fn advice_is_about_the_closed_gate_and_never_removes_a_guard() {
     );
     assert!(found[2].contains("freeze"), "{found:?}");
     assert_eq!(found.len(), 3, "skipping a node does not help");
-    assert!(commands(closed(TRIGGER_GUARD, json!({"trigger": null}))).is_empty());
 }
 
 #[test]

@@ -116,7 +116,7 @@ impl Bridge {
         let attempts = Attempts {
             since,
             until: whole_seconds(until).0,
-            last: Some(whole_seconds(now).0),
+            last: whole_seconds(now).0,
             pod: Some(eviction.pod.uid().to_owned()),
             resumed: evidence.resumed,
         };

@@ -255,7 +255,7 @@ impl Installation<'_> {
     /// Adds a node that another program drains, with marks that the controller has no reason to remove. Returns its path.
     async fn start_bridged_drain(&self) -> Result<String> {
         let path = path_of(&self.add_node(node("upgraded")).await?);
-        let record = json!({"admin": {"since": "2999-01-01T00:00:00Z", "until": "2999-01-01T00:15:00Z"}});
+        let record = json!({"admin": {"since": "2999-01-01T00:00:00Z", "last": "2999-01-01T00:00:00Z", "until": "2999-01-01T00:15:00Z"}});
         let marks = json!({
             "metadata": {"labels": {CORDONED: "true"}, "annotations": {BRIDGED_DRAIN: record.to_string()}},
             "spec": {"unschedulable": true},

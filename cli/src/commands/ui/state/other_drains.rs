@@ -46,7 +46,7 @@ impl<'a> OtherDrain<'a> {
                 since: signaled_at(node),
                 is_draining: drain.activity.is_draining(),
                 is_cordoned: is_cordoned(node),
-                last_attempt: drain.latest.and_then(|(_, attempts)| attempts.last),
+                last_attempt: drain.latest.map(|(_, attempts)| attempts.last),
                 pods_left: pods.map_or(0, |pods| pods.count),
                 is_blocked: drain.activity == DrainActivity::Stuck,
             })

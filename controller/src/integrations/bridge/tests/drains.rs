@@ -45,8 +45,13 @@ pub(super) fn tainted(key: &str, value: &str) -> Value {
 }
 
 /// A patch for a cordoned node whose annotation records eviction attempts by `admin`, from `since` and expiring at `until`.
+/// They never pause.
 pub(super) fn recorded(since: i64, until: i64) -> Value {
-    let record = json!({"admin": {"since": at(since), "until": at(until)}}).to_string();
+    last_recorded(since, until, until)
+}
+
+fn last_recorded(since: i64, last: i64, until: i64) -> Value {
+    let record = json!({"admin": {"since": at(since), "last": at(last), "until": at(until)}}).to_string();
     json!({"metadata": {"annotations": {BRIDGED_DRAIN_ANNOTATION: record}}, "spec": {"unschedulable": true}})
 }
 
@@ -141,7 +146,7 @@ async fn the_deadline_counts_from_the_first_attempt_of_this_user_in_this_drain()
     unreadable["metadata"]["annotations"][BRIDGED_DRAIN_ANNOTATION] = json!("{");
     for (node, user, since) in [
         (cordoned(), "admin", 1000),
-        (recorded(500, 1700), "admin", 500),
+        (last_recorded(500, 985, 1700), "admin", 500),
         (recorded(500, 1700), "upgrade", 1000),
         (recorded(100, 1000), "admin", 1000),
         (cordoned_again, "admin", 1000),
@@ -172,26 +177,15 @@ async fn the_deadline_counts_from_the_first_attempt_of_this_user_in_this_drain()
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_marks_of_release_0_3_still_date_a_drain() {
+#[test]
+fn the_marks_of_release_0_3_open_as_a_drain_that_has_paused() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/0.3.0/marks.json");
     let fixture: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
-    let (stores, request) = (
-        empty_stores(),
-        typed::<EvictionRequest>(fixture["bridgedRequest"].clone()),
-    );
-    let promised = request.spec.deadline().unwrap();
-    stores.nodes.put(typed(fixture["bridgedNode"].clone()));
-    stores.pods.put(typed(fixture["bridgedPod"].clone()));
-    stores.requests.put(request);
-    let (mut bridge, _, clock) = bridge(stores, answers);
-    bridge.options.deadline = "15m".parse().ok();
-    let options = json!({"deleteOptions": {"gracePeriodSeconds": 20}});
-    let eviction = json!({"name": "database-0", "namespace": "default", "object": options});
-    for (before, expected) in [(1, "waiting"), (0, "deadline")] {
-        clock.set(at(promised.as_second() - before));
-        assert_eq!(outcome(&bridge, &eviction).await, expected);
-    }
+    let request = typed::<EvictionRequest>(fixture["bridgedRequest"].clone());
+    let now = request.spec.deadline().unwrap();
+    let all = drydock_drain::node_drain::Attempts::all(&typed(fixture["bridgedNode"].clone()), now);
+    assert_eq!(all["admin"].since.to_string(), "2026-12-29T12:26:40Z");
+    assert!(all["admin"].has_paused(now));
 }
 
 #[tokio::test(start_paused = true)]

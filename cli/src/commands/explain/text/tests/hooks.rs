@@ -35,7 +35,7 @@ fn a_hook_shows_its_timeout_the_holder_of_its_slot_and_the_log_of_its_job() {
     let mut ended = slot("db-0", "u-1", "Failed");
     hooked(&blocked("HookFailed", "m"), &ended)
         .says("kubectl describe evictionhook db -n shop", "kubectl logs");
-    ended["message"] = json!(drydock_drain::hooks::job_failure("shop", "j", "exit code 1."));
+    ended["cause"] = json!("JobFailed");
     let mut failed = hooked(&blocked("HookFailed", "m"), &ended);
     failed.says("kubectl logs job/j -n shop", "kubectl describe");
     failed.related.hooks.clear();
