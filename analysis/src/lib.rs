@@ -3,6 +3,9 @@
 //!
 //! - [`preflight`], [`checks`]: the simulation behind the commands `preflight` and `check`, and the names of its findings.
 //! - [`explain`]: why a pod has not been evicted yet.
+//! - [`installation`]: whether Drydock's controller runs, and whether its eviction bridge works.
+//! - [`kubectl_filter`]: which pods `kubectl drain` would evict or refuse.
+//! - [`node_state`], [`restored`]: which maintenances hold a node, also after a restore from a backup.
 //! - [`long_waits`], [`missing_nodes`]: warnings about rollouts and maintenances.
 //! - [`rehearsal`]: the dry runs with which `doctor` tests a surge.
 //! - [`workloads`], `budget_operator`: a pod's workload, and the tools and operators that manage it or its PDB.
@@ -13,12 +16,16 @@
 mod budget_operator;
 pub mod checks;
 pub mod explain;
+pub mod installation;
+pub mod kubectl_filter;
 pub mod long_waits;
 pub mod missing_nodes;
+pub mod node_state;
 pub mod packed;
 pub mod preflight;
 mod readiness;
 pub mod rehearsal;
 mod resize;
+pub mod restored;
 pub mod trim;
 pub mod workloads;

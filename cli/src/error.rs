@@ -6,9 +6,9 @@ use drydock_connect::objects::NO_STATUS;
 use drydock_drain::stand_in;
 use kube::core::Status;
 
-use crate::controller::DOCTOR;
-use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
+use crate::terminal::same_cluster::SameCluster;
+use drydock_drain::text::hints::DOCTOR;
 
 /// The exit codes. `docs/reference/plugin.md` documents them; a test compares the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

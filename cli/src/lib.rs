@@ -1,55 +1,46 @@
 //! The kubectl plugin `kubectl-drydock`: drains nodes, shows progress, and explains what blocks an eviction.
 //!
-//! Start at [`run`]. A command reads objects ([`api`]), hands them to pure code, and prints what comes back.
+//! Start at [`run`]. A command reads objects, hands them to `drydock_analysis`, and prints what comes back.
 //!
-//! Each command has one file or folder in `commands`, with its reads and its output. The other modules are what commands share.
+//! A module imports only from those below it in this table, and no command imports another.
 //!
-//! ```text
-//! args ──▶ commands ──▶ cluster, wait ──▶ api ──▶ the cluster
-//!              │
-//!              └──▶ progress, display, terminal, … (pure: objects in, text or data out)
-//! ```
+//! | module | contains |
+//! | --- | --- |
+//! | `commands` | a file or a folder for each command |
+//! | `follow` | the wait for a drain, with its progress |
+//! | `files` | reading dumps, manifests and the chart's values |
+//! | `cluster` | the reads and writes that commands share |
+//! | `wait` | polling, and Ctrl-C |
+//! | `views` | text and data for the terminal, JSON and the web page |
+//! | `output` | standard output, in each format |
+//! | [`args`] | the flags |
+//! | [`connection`] | the calls to kube-apiserver |
+//! | [`error`] | errors and exit codes |
+//! | [`terminal`] | sizes, colours, wrapping, and the flags of suggested commands |
 //!
 //! The plugin is an ordinary client: it uses only the cluster's public APIs, so every change that it makes there can also be made
 //! with kubectl.
 
-pub mod api;
 pub mod args;
-mod bool_flag;
 mod cluster;
 mod commands;
-mod completion;
-mod components;
-mod concurrent;
 pub mod connection;
-pub mod controller;
-mod display;
 pub mod error;
-#[cfg(test)]
-mod golden;
-mod kubectl_filter;
-#[cfg(test)]
-mod mock;
-mod node_state;
-#[cfg(test)]
-#[path = "../../connect/src/objects/odd_values.rs"]
-mod odd_values;
+mod files;
+mod follow;
 mod output;
-pub mod progress;
-mod restored;
-mod same_cluster;
-mod selectors;
 pub mod terminal;
-mod transport;
-mod trigger;
-mod unread;
+#[cfg(test)]
+mod testing;
+mod views;
 mod wait;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-pub use self::commands::check::dump::fuzz_read as fuzz_read_dump;
+pub use self::files::dump::fuzz_read as fuzz_read_dump;
 use crate::args::{Command, ParsedArgs};
+use crate::commands::completion;
 use crate::error::{Error, ExitStatus};
 
 /// Runs the command, prints its output and any error, and returns an exit code from [`ExitStatus`].

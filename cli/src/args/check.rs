@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use drydock_analysis::preflight::check::{Ignore, UpgradeOutcome};
 
 use super::flags::{Format, check_format};
-use crate::bool_flag::BoolFlag as _;
+use crate::args::bool_flag::BoolFlag as _;
 
 /// `check`.
 #[derive(Debug, Clone, Default, Args)]

@@ -7,11 +7,11 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
 
-use crate::api::DryRun;
+use crate::args::bool_flag::BoolFlag as _;
 use crate::args::duration::parse_duration;
-use crate::bool_flag::BoolFlag as _;
+use crate::args::selectors;
+use crate::connection::api::DryRun;
 use crate::error::Error;
-use crate::selectors;
 
 /// The format of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -30,14 +30,14 @@ pub enum Format {
 }
 
 /// The parser of `-o` for a command that prints a report. It does not offer `name`, since a report has no objects to name.
-pub(super) fn report_format() -> impl TypedValueParser<Value = Format> {
+pub(crate) fn report_format() -> impl TypedValueParser<Value = Format> {
     let formats = [Format::Json, Format::Yaml, Format::Wide];
     PossibleValuesParser::new(formats.iter().filter_map(ValueEnum::to_possible_value))
         .try_map(|name: String| <Format as ValueEnum>::from_str(&name, false))
 }
 
 /// The parser of `-o` for `check`, which also offers `values`.
-pub(super) fn check_format() -> impl TypedValueParser<Value = Format> {
+pub(crate) fn check_format() -> impl TypedValueParser<Value = Format> {
     let values =
         PossibleValue::new("values").help("A values file for Drydock's chart, with the proposed opt-ins");
     let formats = [Format::Json, Format::Yaml, Format::Wide];
@@ -114,4 +114,25 @@ pub struct WaitFlags {
     /// How long to wait, such as 90s or 1h; 0 waits forever. The operation continues after a timeout.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "wait")]
     pub timeout: Duration,
+}
+
+/// Strips a prefix such as `nm/` from a maintenance's name.
+pub(crate) fn maintenance_name(name: &str) -> &str {
+    [
+        "nm/",
+        "nodemaintenance/",
+        "nodemaintenances/",
+        "nodemaintenance.coordination.k8s.io/",
+    ]
+    .iter()
+    .find_map(|prefix| name.strip_prefix(prefix))
+    .unwrap_or(name)
+}
+
+/// Strips a prefix such as `pod/` from a pod's name.
+pub(crate) fn pod_name(name: &str) -> &str {
+    ["pod/", "pods/", "po/"]
+        .iter()
+        .find_map(|prefix| name.strip_prefix(prefix))
+        .unwrap_or(name)
 }

@@ -5,7 +5,7 @@ use drydock_client::noderollout::{Gate, GateObjects, GatePrometheus, GateTime};
 use drydock_drain::rollout::alerts::OTHER_ALERTS;
 use serde_json::json;
 
-use crate::selectors;
+use crate::args::selectors;
 
 /// The CEL expression of `--freeze-configmap`. Any value of `frozen` but `false` freezes the rollout, so that a typo does not let
 /// a node's drain start.

@@ -13,11 +13,11 @@ use drydock_client::nodemaintenance::{
 use drydock_machinery::disposable_volumes;
 use drydock_machinery::field_error::FieldPath;
 
+use crate::args::bool_flag::BoolFlag as _;
 use crate::args::duration::seconds;
 use crate::args::plan::read_plan;
-use crate::bool_flag::BoolFlag as _;
+use crate::args::selectors;
 use crate::error::Error;
-use crate::selectors;
 
 /// How long the maintenances of `cordon` and of a compatible drain are kept after they complete. Scripts that were written for
 /// kubectl never delete them.

@@ -15,9 +15,9 @@ use super::gates::GateFlags;
 use super::options::DrainOptions;
 use super::trigger::{TriggerFlags, limit};
 use super::window::window;
-use crate::api::typed;
+use crate::args::bool_flag::BoolFlag as _;
 use crate::args::duration::{parse_duration, seconds};
-use crate::bool_flag::BoolFlag as _;
+use crate::connection::api::typed;
 use crate::error::Error;
 
 /// A command for rollouts.

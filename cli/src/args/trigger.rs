@@ -8,9 +8,9 @@ use drydock_client::noderollout::{Breaker, Trigger};
 use drydock_machinery::rollout::{CompiledTrigger, max_unavailable};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::args::bool_flag::BoolFlag as _;
 use crate::args::duration::seconds;
-use crate::bool_flag::BoolFlag as _;
-use crate::trigger::{REBOOT_REQUIRED, expression, short_form};
+use crate::args::short_triggers::{REBOOT_REQUIRED, expression, short_form};
 
 const MAX_TRIGGERED: &str = "20%";
 const MAX_STARTS: i32 = 3;

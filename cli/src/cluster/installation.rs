@@ -7,6 +7,7 @@ use drydock_drain::pods::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns}
 use drydock_drain::pods::pod_fields;
 use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::stand_in;
+use drydock_drain::text::hints::DOCTOR;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
@@ -19,12 +20,14 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use crate::api::Session;
-use crate::components::{self, DEFAULT_NAMESPACE, WEBHOOK};
-pub(crate) use crate::controller::lease_namespace;
-use crate::controller::{CONTROLLER, ControllerLiveness};
+use crate::connection::api::Session;
 use crate::error::Error;
-use crate::selectors::{NAMESPACE_LABEL, is_by_name};
+use crate::terminal::note;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, WEBHOOK};
+use drydock_analysis::installation::components::{NAMESPACE_LABEL, is_by_name};
+pub(crate) use drydock_analysis::installation::liveness::lease_namespace;
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
 /// The namespace and name of drydock-apiserver's Service, from the `APIService`.
 pub(crate) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
@@ -240,13 +243,20 @@ pub(crate) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     Ok(own)
 }
 
+pub(crate) fn warn_if_stale(session: &Session, controller: &ControllerLiveness) {
+    if let ControllerLiveness::Down(why) = controller {
+        let doctor = session.for_same_cluster(DOCTOR);
+        note(&format!("Warning: {why} The status is stale. See: {doctor}"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use drydock_drain::surge::{MODE_ANNOTATION, SurgeMode};
 
     use super::*;
     use crate::cluster::tolerant_reader::TolerantReader;
-    use crate::mock;
+    use crate::testing::mock;
 
     #[tokio::test]
     async fn a_webhook_without_a_secret_is_no_bridge() {

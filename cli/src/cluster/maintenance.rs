@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_analysis::explain::why_not_cancelable;
+use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
@@ -17,13 +18,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::read;
-use crate::api::{DryRun, Session, optional};
-use crate::concurrent::try_flat;
-use crate::controller::DOCTOR;
+use crate::connection::api::{DryRun, Session, optional};
+use crate::connection::concurrent::{try_each, try_flat};
 use crate::error::Error;
 use crate::output::abridged;
 use crate::terminal::{note, printable};
 use crate::wait::{Poller, REPEAT};
+use drydock_drain::text::hints::DOCTOR;
 
 /// How long the controller may take to cordon or release a node.
 const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);
@@ -206,4 +207,49 @@ async fn forbidden_cancellations(
         }
     }
     Ok(forbidden)
+}
+
+/// If `node` was not found but a maintenance still names it, replaces `error` with a message about that maintenance. A bare "not
+/// found" would suggest that nothing is left of the drain.
+pub(crate) async fn explain_deleted_node(session: &Session, node: &str, error: Error) -> Error {
+    if !error.is_not_found() {
+        return error;
+    }
+    let all = session.all::<NodeMaintenance>(None).await.unwrap_or_default();
+    all.iter()
+        .find_map(|one| MissingNodes::naming(one, node))
+        .map_or(error, |one| {
+            let command = session.for_same_cluster(&one.command);
+            Error::NotFound(format!("{} {}\n  {command}", one.message, one.advice))
+        })
+}
+
+/// The maintenances that select some of these nodes and no others, and are not in the stage `Idle`.
+///
+/// Fails if an active maintenance selects both one of these nodes and another node. Ending that maintenance would return the
+/// other node to service, although it may be powered off.
+pub(crate) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
+    let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
+    let mut found = Vec::new();
+    let mut all = session.all::<NodeMaintenance>(None).await?;
+    // The name of a reinstalled machine still finds the maintenance of its predecessor.
+    all.retain(|one| {
+        let selection = MaintenanceNodes::of(one);
+        one.spec.stage != Stage::Idle && nodes.iter().any(|node| selection.matches(node))
+    });
+    let selected = try_each(&all, |one| read::node_names_of(session, one)).await?;
+    for (one, selected) in all.into_iter().zip(selected) {
+        let others = Vec::from_iter(&selected - &given);
+        if others.is_empty() {
+            found.push(one);
+        } else if is_active(&one) && !selected.is_disjoint(&given) {
+            let name = one.name_any();
+            return Err(Error::Refused(format!(
+                "the maintenance {name} also selects {}. To return all its nodes to service:\n  {}",
+                abridged(&others),
+                session.for_same_cluster(&format!("kubectl drydock complete {name}"))
+            )));
+        }
+    }
+    Ok(found)
 }

@@ -8,9 +8,9 @@ use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::{installation, read};
-use crate::api::Session;
-use crate::display::other_drains::{describe, has_to_leave, marked_nodes, remedy};
+use crate::connection::api::Session;
 use crate::terminal::note;
+use crate::views::other_drains::{describe, has_to_leave, marked_nodes, remedy};
 
 /// For each of these nodes whose drain `is_meant`, printable lines that say who drains the node and how to stop that. `None` if
 /// there is no such node. Failed reads only make the lines less exact.

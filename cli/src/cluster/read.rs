@@ -16,14 +16,14 @@ use kube::api::ListParams;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::api::Session;
 use crate::args::NodesFlags;
-use crate::concurrent::{each, try_each, try_flat};
-use crate::display::other_drains::{PodsLeft, has_to_leave};
+use crate::connection::api::Session;
+use crate::connection::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
-use crate::node_state::is_active_on;
-use crate::restored;
 use crate::terminal::note;
+use crate::views::other_drains::{PodsLeft, has_to_leave};
+use drydock_analysis::node_state::is_active_on;
+use drydock_analysis::restored;
 
 /// For up to this many nodes, pods are listed node by node. For more, all pods of the cluster are listed at once.
 pub(crate) const FEW_NODES: usize = 20;
@@ -74,7 +74,7 @@ pub(crate) async fn selected_nodes(
 /// Corrects the stale status of a maintenance that was restored from a backup. Like the controller, adds a `Restored` blocker for
 /// each node that the maintenance skips until the user confirms the maintenance. Changes nothing if the nodes cannot be read.
 pub(crate) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
-    if restored::is_restored(maintenance)
+    if restored::is_restored(&maintenance.metadata)
         && let Ok(nodes) = selected_nodes(session, maintenance).await
     {
         restored::add_restored_blockers(maintenance, &nodes);
@@ -224,7 +224,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mock;
+    use crate::testing::mock;
 
     #[tokio::test]
     async fn a_list_of_all_pods_leaves_only_those_on_the_nodes() {

@@ -23,13 +23,13 @@ use kube::api::ListParams;
 use serde::Deserialize;
 
 use super::installation;
-use crate::api::{ApiKind, Session, is_served};
-use crate::components::{DEFAULT_NAMESPACE, WEBHOOK};
-use crate::concurrent::try_flat;
+use crate::connection::api::{ApiKind, Session, is_served};
+use crate::connection::concurrent::try_flat;
 use crate::error::Error;
 use crate::output::abridged;
 use crate::terminal::note;
-use crate::unread::{UnreadReason, UnreadResource, UnreadResources};
+use crate::views::unread::{UnreadReason, UnreadResource, UnreadResources};
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, WEBHOOK};
 
 /// If a report on part of the cluster needs at most this many namespaces, the objects of each are listed separately.
 const FEW_NAMESPACES: usize = 10;
@@ -282,7 +282,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mock;
+    use crate::testing::mock;
 
     #[tokio::test]
     async fn other_namespaces_are_listed_only_if_they_add_little() {

@@ -15,8 +15,8 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 
 use super::read;
-use crate::api::Session;
-use crate::concurrent::try_flat;
+use crate::connection::api::Session;
+use crate::connection::concurrent::try_flat;
 use crate::error::Error;
 use crate::terminal::{note, printable};
 
@@ -128,14 +128,14 @@ mod tests {
             ),
         ] {
             let metadata = json!({"name": "m", "labels": {NAME_LABEL: "r"}, "annotations": annotations});
-            let maintenance = crate::api::typed(json!({"metadata": metadata})).unwrap();
+            let maintenance = crate::connection::api::typed(json!({"metadata": metadata})).unwrap();
             assert_eq!(running_command(&maintenance).is_some(), warns, "{annotations}");
         }
     }
 
     #[tokio::test]
     async fn only_the_unfinished_pods_of_a_returned_node_are_named() {
-        let session = crate::mock::session(|_| {
+        let session = crate::testing::mock::session(|_| {
             let pods = [
                 ("working", "a", "Running"),
                 ("pulling", "a", "Pending"),

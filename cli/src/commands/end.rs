@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_drain::{OtherDrain, drainer_name, is_drained_by_other};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
@@ -12,17 +10,17 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::json;
 
-use super::follow::{DrainGoal, follow};
-use crate::api::Session;
-use crate::args::{EndFlags, node_name};
-use crate::cluster::maintenance::{self, is_active};
+use crate::args::selectors;
+use crate::args::{EndFlags, maintenance_name, node_name};
+use crate::cluster::maintenance::{self, confined_to, explain_deleted_node, is_active};
 use crate::cluster::{other_drains, read, working_jobs};
-use crate::concurrent::{each, try_each, try_flat};
+use crate::connection::api::Session;
+use crate::connection::concurrent::{each, try_flat};
 use crate::error::Error;
-use crate::node_state;
+use crate::follow::{DrainGoal, follow};
 use crate::output::{abridged, list, print_as_or};
-use crate::selectors;
 use crate::terminal::{note, printable};
+use drydock_analysis::node_state;
 
 /// What the arguments or the selector stand for.
 #[derive(Default)]
@@ -171,11 +169,8 @@ async fn look_up(session: &Session, word: &str) -> Result<(Option<NodeMaintenanc
     let name = node_name(word);
     let mut missing = None;
     if name == word {
-        match session
-            .get::<NodeMaintenance>(None, strip_kind_prefix(word))
-            .await
-        {
-            Err(error) if error.is_not_found() && strip_kind_prefix(word) == word => missing = Some(error),
+        match session.get::<NodeMaintenance>(None, maintenance_name(word)).await {
+            Err(error) if error.is_not_found() && maintenance_name(word) == word => missing = Some(error),
             one => return Ok((Some(one?), None)),
         }
     }
@@ -183,21 +178,6 @@ async fn look_up(session: &Session, word: &str) -> Result<(Option<NodeMaintenanc
         Ok(node) => Ok((None, Some(node))),
         Err(error) => Err(explain_deleted_node(session, name, missing.unwrap_or(error)).await),
     }
-}
-
-/// If `node` was not found but a maintenance still names it, replaces `error` with a message about that maintenance. A bare "not
-/// found" would suggest that nothing is left of the drain.
-pub(super) async fn explain_deleted_node(session: &Session, node: &str, error: Error) -> Error {
-    if !error.is_not_found() {
-        return error;
-    }
-    let all = session.all::<NodeMaintenance>(None).await.unwrap_or_default();
-    all.iter()
-        .find_map(|one| MissingNodes::naming(one, node))
-        .map_or(error, |one| {
-            let command = session.for_same_cluster(&one.command);
-            Error::NotFound(format!("{} {}\n  {command}", one.message, one.advice))
-        })
 }
 
 /// The active maintenances that have exactly this selector, even if the selector matches no node. If there is no such
@@ -237,36 +217,6 @@ async fn of_nodes(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenan
     Ok(found)
 }
 
-/// The maintenances that select some of these nodes and no others, and are not in the stage `Idle`.
-///
-/// Fails if an active maintenance selects both one of these nodes and another node. Ending that maintenance would return the
-/// other node to service, although it may be powered off.
-pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
-    let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
-    let mut found = Vec::new();
-    let mut all = session.all::<NodeMaintenance>(None).await?;
-    // The name of a reinstalled machine still finds the maintenance of its predecessor.
-    all.retain(|one| {
-        let selection = MaintenanceNodes::of(one);
-        one.spec.stage != Stage::Idle && nodes.iter().any(|node| selection.matches(node))
-    });
-    let selected = try_each(&all, |one| read::node_names_of(session, one)).await?;
-    for (one, selected) in all.into_iter().zip(selected) {
-        let others = Vec::from_iter(&selected - &given);
-        if others.is_empty() {
-            found.push(one);
-        } else if is_active(&one) && !selected.is_disjoint(&given) {
-            let name = one.name_any();
-            return Err(Error::Refused(format!(
-                "the maintenance {name} also selects {}. To return all its nodes to service:\n  {}",
-                abridged(&others),
-                session.for_same_cluster(&format!("kubectl drydock complete {name}"))
-            )));
-        }
-    }
-    Ok(found)
-}
-
 /// The nodes of the `ended` maintenances that stay cordoned, grouped by a text that says why.
 async fn still_cordoned(
     session: &Session,
@@ -293,19 +243,6 @@ async fn still_cordoned(
     Ok(causes)
 }
 
-/// Strips a prefix such as `nm/` from a maintenance's name.
-pub(super) fn strip_kind_prefix(name: &str) -> &str {
-    [
-        "nm/",
-        "nodemaintenance/",
-        "nodemaintenances/",
-        "nodemaintenance.coordination.k8s.io/",
-    ]
-    .iter()
-    .find_map(|prefix| name.strip_prefix(prefix))
-    .unwrap_or(name)
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -314,7 +251,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn names_are_read_together_and_count_up_to_the_first_error() {
-        let session = crate::mock::distant_session(Duration::from_secs(1), |uri, _| {
+        let session = crate::testing::mock::distant_session(Duration::from_secs(1), |uri, _| {
             match uri.path().rsplit('/').next().unwrap() {
                 "typo" => (404, json!({"code": 404, "details": {"name": "typo"}})),
                 name => (200, json!({"metadata": {"name": name, "uid": name}, "spec": {}})),

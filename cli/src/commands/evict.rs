@@ -12,15 +12,16 @@ use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::explain::text::render;
-use super::explain::{explain_one, one_line};
-use crate::api::Session;
+use crate::args::pod_name;
 use crate::args::{EvictFlags, Format};
+use crate::cluster::explain::{explain_one, one_line};
 use crate::cluster::installation;
-use crate::concurrent::{each, try_flat};
+use crate::connection::api::Session;
+use crate::connection::concurrent::{each, try_flat};
 use crate::error::Error;
 use crate::output::{list, print, print_as};
 use crate::terminal::Terminal;
+use crate::views::explanation::render;
 use crate::wait::Poller;
 use crate::wait::frame::Frame;
 use crate::wait::interrupt::within;
@@ -41,7 +42,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     let namespace = session.namespace();
     let mut requested = Vec::new();
     let mut objects = Vec::new();
-    let names = || flags.pods.iter().map(|name| strip_kind_prefix(name));
+    let names = || flags.pods.iter().map(|name| pod_name(name));
     let pods = each(names(), |name| session.get::<Pod>(Some(namespace), name)).await;
     // Write one request at a time, so that no further pod is evicted after the first failure.
     for (name, pod) in names().zip(pods) {
@@ -111,14 +112,6 @@ async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result
         )));
     }
     Err(error)
-}
-
-/// Strips a prefix such as `pod/` from a pod's name.
-pub(super) fn strip_kind_prefix(name: &str) -> &str {
-    ["pod/", "pods/", "po/"]
-        .iter()
-        .find_map(|prefix| name.strip_prefix(prefix))
-        .unwrap_or(name)
 }
 
 /// Waits until all pods are evicted. Fails if one of the evictions is canceled.
@@ -234,15 +227,17 @@ mod tests {
             allowed.validate(&path, REQUESTER).is_empty(),
             "the server accepts the name"
         );
-        assert_eq!((strip_kind_prefix("pod/a"), strip_kind_prefix("a")), ("a", "a"));
+        assert_eq!((pod_name("pod/a"), pod_name("a")), ("a", "a"));
     }
 
     #[tokio::test]
     async fn a_rejection_during_the_job_of_a_hook_says_what_follows() {
-        let pod = crate::api::typed(json!({"metadata": {"namespace": "default", "name": "db", "uid": "u"}}))
-            .unwrap();
+        let pod = crate::connection::api::typed(
+            json!({"metadata": {"namespace": "default", "name": "db", "uid": "u"}}),
+        )
+        .unwrap();
         for (policy, words) in [("Forbid", "Job cannot be canceled"), ("Allow", "spec is invalid")] {
-            let session = crate::mock::session_with_bodies(move |_, body| {
+            let session = crate::testing::mock::session_with_bodies(move |_, body| {
                 if !body.is_null() {
                     return (422, json!({"code": 422, "message": "spec is invalid"}));
                 }

@@ -17,14 +17,14 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::evict::strip_kind_prefix;
-use crate::api::Session;
+use crate::args::pod_name;
 use crate::args::{Format, PodFlags};
 use crate::cluster::tolerant_reader::TolerantReader;
-use crate::display::table::table;
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::{counted, print_as_or};
 use crate::terminal::{note, printable};
+use crate::views::table::table;
 use crate::wait::repeat::{WatchState, repeat};
 
 /// A pod's interceptors in order, with details for the output.
@@ -74,7 +74,7 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
 async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<InterceptorListing, Error> {
     let namespace = session.namespace();
     let whole = session
-        .get_as::<Pod, ParsedPod>(Some(namespace), strip_kind_prefix(&flags.pod))
+        .get_as::<Pod, ParsedPod>(Some(namespace), pod_name(&flags.pod))
         .await?;
     let pod = &whole.pod;
     let (read, namespaces) = (TolerantReader::new(session), [namespace].into());

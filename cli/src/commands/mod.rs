@@ -1,15 +1,14 @@
 //! Runs the plugin's commands. Each submodule is a command, or a pair of them. In a folder, `mod.rs` runs the command.
-//!
-//! `follow` is the wait for a drain, which `drain`, `status --watch`, `complete` and `cancel` share.
+//! No command imports another.
 
 pub(crate) mod check;
+pub(crate) mod completion;
 mod cordon;
 mod doctor;
 mod drain;
 mod end;
 mod evict;
 mod explain;
-mod follow;
 mod interceptors;
 mod preflight;
 mod release;
@@ -20,10 +19,10 @@ mod ui;
 
 use drydock_machinery::clock::SystemClock;
 
-use self::follow::DrainGoal;
-use crate::api::Session;
 use crate::args::{Command, ParsedArgs, RolloutCommand};
+use crate::connection::api::Session;
 use crate::error::Error;
+use crate::follow::DrainGoal;
 use crate::terminal::quoted;
 use crate::wait::interrupt::interruptible;
 
@@ -88,7 +87,7 @@ pub(crate) async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<
         Command::Cordon { flags, reason } => cordon::cordon(session, flags, reason).await,
         Command::Uncordon(flags) => cordon::uncordon(session, flags, clock).await,
         Command::Status(flags) => status::run(session, flags, clock).await,
-        Command::Explain(flags) => Box::pin(rollout::explain_any(session, flags, clock)).await,
+        Command::Explain(flags) => Box::pin(explain::run(session, flags, clock)).await,
         Command::Report(flags) => {
             Box::pin(report::run(
                 session,
@@ -245,25 +244,28 @@ mod tests {
             ("d drain a --unmanaged-pods=evict --wait=false", 25),
             ("d explain node/a", 25),
         ] {
-            let session = crate::mock::distant_session(std::time::Duration::from_secs(1), |uri, body| {
-                let node = json!({"metadata": {"name": "a"}});
-                let pod = |number: usize| {
-                    let metadata = json!({"name": "p", "uid": format!("{number}"), "namespace": format!("n{}", number % 10)});
-                    json!({"metadata": metadata, "spec": {"nodeName": "a"}})
-                };
-                let service = json!({"namespace": "drydock", "name": "server"});
-                let object = match (uri.path().rsplit('/').next().unwrap(), uri.query()) {
-                    _ if !body.is_null() => body,
-                    ("a", _) => node,
-                    ("nodes", _) => json!({"items": [node]}),
-                    ("pods", _) => json!({"items": (0..40).map(pod).collect::<Vec<_>>()}),
-                    ("v1alpha3", _) => json!({"resources": [{"name": "evictionhooks"}]}),
-                    (drydock_machinery::names::API_SERVICE, _) => json!({"spec": {"service": service}}),
-                    (name, None) => return (404, json!({"code": 404, "details": {"name": name}})),
-                    _ => json!({"items": []}),
-                };
-                (200, object)
-            });
+            let session = crate::testing::mock::distant_session(
+                std::time::Duration::from_secs(1),
+                |uri, body| {
+                    let node = json!({"metadata": {"name": "a"}});
+                    let pod = |number: usize| {
+                        let metadata = json!({"name": "p", "uid": format!("{number}"), "namespace": format!("n{}", number % 10)});
+                        json!({"metadata": metadata, "spec": {"nodeName": "a"}})
+                    };
+                    let service = json!({"namespace": "drydock", "name": "server"});
+                    let object = match (uri.path().rsplit('/').next().unwrap(), uri.query()) {
+                        _ if !body.is_null() => body,
+                        ("a", _) => node,
+                        ("nodes", _) => json!({"items": [node]}),
+                        ("pods", _) => json!({"items": (0..40).map(pod).collect::<Vec<_>>()}),
+                        ("v1alpha3", _) => json!({"resources": [{"name": "evictionhooks"}]}),
+                        (drydock_machinery::names::API_SERVICE, _) => json!({"spec": {"service": service}}),
+                        (name, None) => return (404, json!({"code": 404, "details": {"name": name}})),
+                        _ => json!({"items": []}),
+                    };
+                    (200, object)
+                },
+            );
             let began = tokio::time::Instant::now();
             let result = Box::pin(dispatch(&session, &ParsedArgs::parse_from(line.split(' ')))).await;
             assert_matches!(result, Ok(()) | Err(Error::Blocked), "{line}: {result:?}");

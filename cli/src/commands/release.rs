@@ -21,13 +21,13 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use serde_json::Value;
 
-use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
 use crate::cluster::{other_drains, read, working_jobs};
+use crate::connection::api::{Session, merged, typed};
 use crate::error::Error;
-use crate::node_state;
 use crate::output::print_step;
 use crate::terminal::{note, printable, quoted};
+use drydock_analysis::node_state;
 
 /// How many times a write is tried if it conflicts with other writers.
 const MAX_ATTEMPTS: u32 = 10;
@@ -353,8 +353,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_commands_of_a_rejected_release_reach_the_same_cluster() {
-        let spec = json!({"stage": "Drain", "nodeSelector": crate::selectors::nodes_by_name(vec!["a"])});
-        let session = crate::mock::session(move |path| match path {
+        let spec =
+            json!({"stage": "Drain", "nodeSelector": crate::args::selectors::nodes_by_name(vec!["a"])});
+        let session = crate::testing::mock::session(move |path| match path {
             "/api/v1/nodes/a" => (200, json!({"metadata": {"name": "a"}})),
             _ => (200, json!({"items": [{"metadata": {"name": "m"}, "spec": spec}]})),
         })

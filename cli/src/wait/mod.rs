@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::Session;
-use crate::controller::DOCTOR;
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::terminal::note;
+use drydock_drain::text::hints::DOCTOR;
 
 /// How long a wait tolerates a cluster that rejects its calls, or a login that fails.
 const TOLERANCE: Duration = Duration::from_mins(5);

@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::LocalBoxStream;
 use kube::api::{WatchEvent, WatchParams};
 
-use crate::api::ApiKind;
+use crate::connection::api::ApiKind;
 
 /// Sleeps between polls. The watch only saves time: the poll decides whether the wait is over, and suffices for a user who may
 /// not watch.
@@ -90,7 +90,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::mock;
+    use crate::testing::mock;
 
     /// Each watch either fails, or sends one event and closes. The seconds are those of the paused clock.
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::frame::Frame;
 use super::{Poller, REPEAT};
-use crate::api::Session;
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::print;
 use crate::terminal::Terminal;

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use super::interrupt::within;
 use super::*;
 use crate::args::ParsedArgs;
+use crate::args::selectors::nodes_by_name;
 use crate::cluster::maintenance::until;
 use crate::commands::dispatch;
+use crate::connection::transport::{Settings, Transport};
 use crate::error::ExitStatus;
-use crate::mock;
-use crate::same_cluster::SameCluster;
-use crate::selectors::nodes_by_name;
-use crate::transport::{Settings, Transport};
+use crate::terminal::same_cluster::SameCluster;
+use crate::testing::mock;
 
 /// A cluster in which nothing ever finishes.
 fn stuck(uri: &http::Uri) -> (u16, Value) {

@@ -480,5 +480,13 @@ fn is_match(entry: &PlanEntry, pod: &PodProfile<'_>) -> bool {
     entry.matches(pod.pod_type, pod.priority, pod.labels)
 }
 
+/// The entries of the drain plan in the server's order, without the default entries that the server adds.
+pub fn custom_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
+    let mut entries: Vec<_> = spec.drain_plan.iter().collect();
+    entries.retain(|one| !is_default_entry(one));
+    entries.sort_by_key(|one| (one.pod_type.rank(), one.pod_priority, one.pod_selector.is_none()));
+    entries
+}
+
 #[cfg(test)]
 mod tests;

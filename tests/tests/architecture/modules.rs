@@ -77,8 +77,8 @@ fn the_plugins_folder_of_commands_holds_only_commands() {
         .filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()))
         .filter(|name| !flags.contains(&format!("### kubectl-drydock {name}\n")))
         .collect();
-    // `end` is `complete` and `cancel`. `follow` prints a report after a drain, so it cannot be below the commands.
-    assert_eq!(Vec::from_iter(others), ["end", "follow", "mod"]);
+    // `end` is `complete` and `cancel`, and shells call `completion`.
+    assert_eq!(Vec::from_iter(others), ["completion", "end", "mod"]);
 }
 
 #[test]

@@ -2,10 +2,7 @@
 //!
 //! The *bridge* is our eviction webhook, through which other programs' drains wait for Drydock. A *rollout* is a NodeRollout.
 
-pub(crate) mod dump;
-pub(super) mod forecast;
 mod manifests;
-mod values;
 
 use std::collections::BTreeSet;
 
@@ -28,22 +25,23 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use serde_json::Value;
 
-use self::dump::Dump;
-use self::dump::unapplied::Unapplied;
-use self::forecast::{ChartValues, Detail, Forecast, InstallationState};
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
-use crate::api::Session;
+use crate::args::connection::ConnectionFlags;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
 use crate::cluster::installation;
 use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
-use crate::components::DEFAULT_NAMESPACE;
-use crate::connection::ConnectionFlags;
-use crate::controller::CONTROLLER;
+use crate::connection::api::Session;
 use crate::error::Error;
+use crate::files::dump::Dump;
+use crate::files::dump::unapplied::Unapplied;
+use crate::files::values;
 use crate::output::{print, print_with_verdict};
 use crate::terminal::{Colour, Terminal, note, printable};
-use crate::unread::{UnreadReason, UnreadResource};
+use crate::views::forecast::{ChartValues, Detail, Forecast, InstallationState};
+use crate::views::unread::{UnreadReason, UnreadResource};
+use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// The chart's defaults of `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. By default, the bridge handles all drains, and
 /// excludes no namespace but Drydock's own.
@@ -288,7 +286,7 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> CheckScope<'s
 }
 
 /// Reads the facts that are needed to predict a rollout of all nodes with the default options.
-pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<ClusterFacts, Error> {
+pub(crate) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<ClusterFacts, Error> {
     let mut scope = rollout_scope(Vec::new(), default_drain());
     Ok(Box::pin(read_facts(
         session,
@@ -353,8 +351,8 @@ async fn forecast(
     let now = session.cluster_time(clock);
     let mut upgrade = predict(&facts, &scope.scenario, now);
     opt_in::propose(&mut facts, &scope.scenario, now, &mut upgrade);
-    crate::unread::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
-    crate::unread::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
+    crate::views::unread::unreadable::weaken_prediction(&mut upgrade, &facts, &session.unreadable());
+    crate::views::unread::unreadable::summarize(&session.unreadable(), scope.namespace, &mut read.unread());
     read.unread().add_doubts(upgrade.doubts.iter().copied());
     let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
         let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
@@ -438,7 +436,7 @@ async fn read_facts(
     facts.hooks.retain(|one| !is_placeholder(&one.metadata));
     facts.unread = read.unread().constraints();
     facts.nodes_with_unknown_pods =
-        crate::unread::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
+        crate::views::unread::unreadable::nodes_with_unknown_pods(&facts, &session.unreadable());
     Ok((facts, installation, bridge))
 }
 

@@ -5,11 +5,11 @@ use drydock_machinery::clock::SystemClock;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::DRYDOCK;
 use crate::args::{Command, ParsedArgs};
+use crate::connection::api::DRYDOCK;
 use crate::error::ExitStatus;
-use crate::selectors::NAMESPACE_LABEL;
-use crate::{golden, mock};
+use crate::testing::{golden, mock};
+use drydock_analysis::installation::components::NAMESPACE_LABEL;
 
 mod bridge;
 mod manifests;

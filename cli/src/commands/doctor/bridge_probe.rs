@@ -15,7 +15,7 @@ use kube::client::Body;
 use kube::core::Status;
 
 use super::checks::{Facts, Read, bridge};
-use crate::api::Session;
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::terminal::printable;
 
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
     use crate::commands::doctor::checks::tests::protected;
-    use crate::mock;
+    use crate::testing::mock;
 
     fn plain_404() -> (u16, Value) {
         (

@@ -42,18 +42,18 @@ use self::checks::{
     Status, WebhookFeature, Workload, cordon_probe, diagnose, keep_causes, rejected_login, text,
 };
 use self::rehearsal::SurgeSettings;
-use super::report;
-use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
+use crate::cluster::history;
 use crate::cluster::installation;
 use crate::cluster::read::list_nodes;
 use crate::cluster::tolerant_reader::TolerantReader;
-use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
-use crate::concurrent::try_flat;
-use crate::controller::{CONTROLLER, ControllerLiveness};
+use crate::connection::api::{ApiKind, Session, optional};
+use crate::connection::concurrent::try_flat;
 use crate::error::Error;
 use crate::output::print_with_verdict;
 use crate::terminal::Terminal;
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
 /// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
@@ -62,10 +62,10 @@ const PROBE_DEADLINE: Duration = Duration::from_secs(10);
 /// guess, looks up the history's namespace first: standalone mode may keep the history in `default`.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
     let home = match namespace {
-        DEFAULT_NAMESPACE => report::history_namespace(session).await.ok(),
+        DEFAULT_NAMESPACE => history::history_namespace(session).await.ok(),
         _ => Some(Box::pin(installation::find_lease_namespace(session, namespace)).await),
     };
-    report::history_in(session, home.as_deref().unwrap_or(namespace)).await
+    history::history_in(session, home.as_deref().unwrap_or(namespace)).await
 }
 
 pub(super) async fn run(
@@ -537,9 +537,9 @@ mod tests {
     use drydock_machinery::clock::SystemClock;
 
     use super::*;
-    use crate::api::typed;
-    use crate::components::NAME_LABEL;
-    use crate::mock;
+    use crate::connection::api::typed;
+    use crate::testing::mock;
+    use drydock_analysis::installation::components::NAME_LABEL;
 
     /// An installation whose API works, with the bridge's webhook and two ready controllers.
     async fn with_two_controllers() -> Facts {

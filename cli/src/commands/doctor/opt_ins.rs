@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::checks::{Facts, Read};
 use super::rehearsal::SurgeSettings;
-use crate::api::{ApiKind, Session, optional};
+use crate::connection::api::{ApiKind, Session, optional};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
     use crate::commands::doctor::checks::tests::protected;
-    use crate::mock;
+    use crate::testing::mock;
 
     #[tokio::test]
     async fn an_entry_is_unmatched_unless_a_workload_that_can_be_surged_has_its_name() {

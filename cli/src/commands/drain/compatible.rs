@@ -22,20 +22,20 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 
-use crate::api::{DryRun, Session};
 use crate::args::DrainFlags;
+use crate::args::selectors;
+use crate::cluster::cordon;
 use crate::cluster::{maintenance, read};
-use crate::commands::cordon;
-use crate::commands::follow::{DrainGoal, observe};
-use crate::concurrent::try_each;
+use crate::connection::api::{DryRun, Session};
+use crate::connection::concurrent::try_each;
 use crate::error::Error;
-use crate::kubectl_filter::{FilteredPods, exceeded_limit, filter};
-use crate::progress::{DrainSnapshot, is_routine};
-use crate::selectors;
+use crate::follow::{DrainGoal, observe};
 use crate::terminal::{note, printable};
+use crate::views::progress::{DrainSnapshot, is_routine};
 use crate::wait::interrupt::{interruptible, within};
 use crate::wait::poll_pause::PollPause;
 use crate::wait::{Poller, REPEAT};
+use drydock_analysis::kubectl_filter::{FilteredPods, exceeded_limit, filter};
 
 /// The poll interval, the same as kubectl's.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,29 +1,27 @@
 //! `drain`: creates a NodeMaintenance ("maintenance"), or updates the one that an earlier `drain` of the same nodes created.
 
 pub(super) mod compatible;
-pub(super) mod protected;
 
-use drydock_client::nodemaintenance::{
-    DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
-};
-use drydock_drain::plan::is_default_entry;
+use drydock_client::nodemaintenance::{HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage};
+use drydock_drain::plan::custom_entries;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::follow::{DrainGoal, follow};
 use super::preflight;
-use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
 use crate::cluster::maintenance::{self, has_ended, hashed_name, is_active, name_for};
 use crate::cluster::{installation, read};
+use crate::connection::api::{DryRun, Session, merged, optional, typed};
 use crate::error::Error;
-use crate::node_state;
+use crate::follow::{DrainGoal, follow};
 use crate::output::{abridged, print, print_as};
-use crate::progress::DrainSnapshot;
 use crate::terminal::{Terminal, note, quoted, wrap_untrusted};
+use crate::views::progress::DrainSnapshot;
+use crate::views::protected;
+use drydock_analysis::node_state;
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
     let given = NodeMaintenanceSpec {
@@ -162,14 +160,6 @@ fn changes(
         daemon_set_pods: None,
         ..given.clone()
     }))
-}
-
-/// The entries of the drain plan in the server's order, without the default entries that the server adds.
-pub(super) fn custom_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
-    let mut entries: Vec<_> = spec.drain_plan.iter().collect();
-    entries.retain(|one| !is_default_entry(one));
-    entries.sort_by_key(|one| (one.pod_type.rank(), one.pod_priority, one.pod_selector.is_none()));
-    entries
 }
 
 /// Prints warnings: which data and workloads the drain will harm, what will block the drain, and which nodes other maintenances

@@ -17,16 +17,16 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::follow::{RolloutGoal, follow};
-use super::progress::{RolloutProgress, RolloutState};
-use super::read::{record, strip_kind_prefix};
-use crate::api::{Session, typed};
 use crate::args::{RolloutTarget, WaitFlags, node_name};
 use crate::cluster::read;
-use crate::concurrent::try_each;
+use crate::cluster::rollouts::{record, strip_kind_prefix};
+use crate::connection::api::{Session, typed};
+use crate::connection::concurrent::try_each;
 use crate::error::Error;
-use crate::node_state;
 use crate::output::{abridged, print_as_or};
 use crate::terminal::{note, printable, quoted};
+use crate::views::rollout::progress::{RolloutProgress, RolloutState};
+use drydock_analysis::node_state;
 
 /// How many times a patch is retried after a conflict. Each status update by the controller can cause one.
 const TRIES: usize = 10;

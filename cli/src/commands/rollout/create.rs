@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::api::{ListParams, ObjectMeta};
 use serde_json::{Value, json};
 
-use crate::api::{DryRun, Session};
+use crate::connection::api::{DryRun, Session};
 use crate::error::Error;
 use crate::terminal::note;
 
@@ -72,8 +72,8 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::api::{merged, typed};
-    use crate::mock;
+    use crate::connection::api::{merged, typed};
+    use crate::testing::mock;
 
     /// A server that drops the fields that it does not know, unless it is asked to validate strictly. It has one Service.
     fn server(service_type: &'static str, unknown: &'static [&str]) -> Session {

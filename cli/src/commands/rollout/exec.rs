@@ -22,12 +22,12 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::advice::report_success;
-use crate::api::{Session, optional};
 use crate::cluster::maintenance::has_ended;
-use crate::commands::follow::{DrainGoal, observe};
+use crate::connection::api::{Session, optional};
 use crate::error::Error;
+use crate::follow::{DrainGoal, observe};
 use crate::terminal::note;
+use crate::views::rollout::advice::report_success;
 use crate::wait::interrupt::interruptible;
 use crate::wait::{Poller, REPEAT};
 
@@ -347,7 +347,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::api::{merged, typed};
+    use crate::connection::api::{merged, typed};
 
     fn rollout(until: &str, phase: &str, maintenance: &str) -> NodeRollout {
         let node = json!({"name": "a", "phase": phase, "maintenance": maintenance});
@@ -430,7 +430,7 @@ mod tests {
     ) -> (Result<(), Error>, String, u64) {
         let (began, written) = (Instant::now(), Arc::new(Mutex::new(String::new())));
         let log = Arc::clone(&written);
-        let session = crate::mock::session_with_bodies(move |_, body| {
+        let session = crate::testing::mock::session_with_bodies(move |_, body| {
             if let Some(name) = body["metadata"]["uid"].as_str() {
                 if let Some(status) = respond(name, began.elapsed().as_secs()) {
                     return (typed(&status["code"]).unwrap(), status);

@@ -8,8 +8,8 @@ use drydock_drain::rollout::objects;
 use drydock_machinery::rollout::Gates;
 use serde_json::Value;
 
-use crate::api::Session;
-use crate::concurrent::each;
+use crate::connection::api::Session;
+use crate::connection::concurrent::each;
 use crate::terminal::printable;
 
 /// A line for each gate on objects, which says whether the gate is open now.
@@ -50,8 +50,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api::typed;
-    use crate::mock;
+    use crate::connection::api::typed;
+    use crate::testing::mock;
 
     #[tokio::test]
     async fn each_gate_on_objects_is_open_closed_or_not_checked() {

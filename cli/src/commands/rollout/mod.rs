@@ -1,37 +1,25 @@
 //! `rollout`: starts, shows and changes NodeRollouts.
-//!
-//! `advice`, `job_selector`, `preview`, `progress`, `record`, `settings` and `text` are pure: they turn a NodeRollout and its
-//! nodes into data and text, for the terminal and the web page.
 
-pub(super) mod advice;
 mod change;
 mod create;
 mod exec;
-mod explain;
 mod follow;
 mod gates;
-mod job;
-mod job_selector;
 mod preview;
-pub(super) mod progress;
-mod read;
-mod record;
-mod settings;
 mod start;
 mod status;
 #[cfg(test)]
 mod tests;
-mod text;
 mod waits;
 
 use drydock_machinery::clock::Clock;
 
-pub(super) use self::explain::explain_any;
-use crate::api::Session;
 use crate::args::RolloutCommand;
+use crate::cluster::rollouts;
+use crate::connection::api::Session;
 use crate::error::Error;
-use crate::same_cluster::SameCluster;
 use crate::terminal::quoted;
+use crate::terminal::same_cluster::SameCluster;
 
 pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn Clock) -> Result<(), Error> {
     match command {
@@ -56,7 +44,7 @@ pub(super) fn what_continues(command: &RolloutCommand, same_cluster: &SameCluste
         ),
         RolloutCommand::Start(flags) => (start::name(flags).ok()?, ""),
         RolloutCommand::Status(flags) if flags.watch => {
-            (read::strip_kind_prefix(flags.name.as_ref()?).to_owned(), "")
+            (rollouts::strip_kind_prefix(flags.name.as_ref()?).to_owned(), "")
         }
         _ => return None,
     };

@@ -18,13 +18,13 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::progress::describe;
-use super::settings::settings;
-use super::text::opening;
-use crate::display::table::table;
+use crate::args::short_triggers::short_form;
 use crate::output::abridged;
 use crate::terminal::printable;
-use crate::trigger::short_form;
+use crate::views::rollout::progress::describe;
+use crate::views::rollout::settings::settings;
+use crate::views::rollout::text::opening;
+use crate::views::table::table;
 
 /// The rollout that `rollout start` has created or found, and its nodes.
 pub(crate) struct Preview<'a> {

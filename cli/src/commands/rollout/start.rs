@@ -23,20 +23,21 @@ use super::create::create;
 use super::exec::ExecRunner;
 use super::follow::{RolloutGoal, follow};
 use super::preview::Preview;
-use super::progress::{RolloutProgress, RolloutState, describe};
-use super::read::{own_nodes, postponed};
-use super::{gates, job, waits};
-use crate::api::{DryRun, Session, merged, optional, typed};
+use super::{gates, waits};
 use crate::args::{Format, StartFlags};
 use crate::cluster::maintenance::{hashed_name, until};
 use crate::cluster::read;
+use crate::cluster::rollouts::job;
+use crate::cluster::rollouts::{own_nodes, postponed};
 use crate::commands::check;
-use crate::commands::drain::custom_entries;
-use crate::commands::drain::protected;
+use crate::connection::api::{DryRun, Session, merged, optional, typed};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::terminal::{note, printable, quoted};
+use crate::views::protected;
+use crate::views::rollout::progress::{RolloutProgress, RolloutState, describe};
 use crate::wait::interrupt::interruptible;
+use drydock_drain::plan::custom_entries;
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);

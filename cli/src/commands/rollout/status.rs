@@ -6,18 +6,18 @@ use kube::Resource as _;
 use kube::api::ListParams;
 use serde_json::Value;
 
-use super::advice::{SkippableNodes, advise};
 use super::follow::{RolloutGoal, follow};
-use super::progress::RolloutProgress;
-use super::read::{observe, record, strip_kind_prefix};
-use super::text;
-use crate::api::Session;
 use crate::args::{Format, RolloutStatusFlags};
 use crate::cluster::installation;
-use crate::commands::status::warn_if_stale;
+use crate::cluster::installation::warn_if_stale;
+use crate::cluster::rollouts::{observe, record, strip_kind_prefix};
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::{as_list, print, print_as, print_as_or};
 use crate::terminal::Terminal;
+use crate::views::rollout::advice::{SkippableNodes, advise};
+use crate::views::rollout::progress::RolloutProgress;
+use crate::views::rollout::text;
 use crate::wait::repeat::{WatchState, repeat};
 
 pub(super) async fn run(

@@ -6,16 +6,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use super::advice::{RolloutExplanation, SkippableNodes, advise};
 use super::preview::Preview;
-use super::progress::{RolloutProgress, RolloutState};
-use super::text;
-use crate::api::{merged, typed};
 use crate::args::ParsedArgs;
-use crate::controller::ControllerLiveness;
-use crate::same_cluster::SameCluster;
+use crate::args::{selectors, short_triggers};
+use crate::connection::api::{merged, typed};
 use crate::terminal::Colour;
-use crate::{golden, selectors, trigger};
+use crate::terminal::same_cluster::SameCluster;
+use crate::testing::golden;
+use crate::views::rollout::advice::{RolloutExplanation, SkippableNodes, advise};
+use crate::views::rollout::progress::{RolloutProgress, RolloutState};
+use crate::views::rollout::text;
+use drydock_analysis::installation::liveness::ControllerLiveness;
 
 const EARLIER: &str = "2026-01-02T11:50:00Z";
 
@@ -193,7 +194,7 @@ fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
 
 #[test]
 fn an_idle_rollout_says_what_it_waits_for() {
-    let notice = json!({"expression": trigger::expression("taint=notice").unwrap()});
+    let notice = json!({"expression": short_triggers::expression("taint=notice").unwrap()});
     for (trigger, what) in [(notice, "the trigger taint=notice"), (Value::Null, "a new node")] {
         let with_pending = |pending: i32| {
             explained(&rollout(&json!({
@@ -405,7 +406,7 @@ fn triggered(changes: &Value) -> NodeRollout {
         json!({"apiVersion": "v1", "resource": "configmaps", "namespace": "ops", "name": "freeze"});
     let rollout = rollout(&json!({"spec": {
         "continuous": true, "action": {"reboot": null, "external": {"until": "Recovered"}},
-        "trigger": {"expression": trigger::expression("taint=notice").unwrap(), "forSeconds": 300},
+        "trigger": {"expression": short_triggers::expression("taint=notice").unwrap(), "forSeconds": 300},
         "breaker": {"maxTriggered": "20%", "maxStarts": 3}, "loadBalancers": {"exclude": true},
         "gates": [
             {"name": "freeze", "objects": config_map, "expression": "!has(object.data)"},
@@ -600,7 +601,7 @@ fn a_condition_type_that_no_node_has_gets_a_warning() {
         ("condition=KernelDedlock", true),
         ("taint=a", false),
     ] {
-        let trigger = json!({"expression": crate::trigger::expression(when).unwrap()});
+        let trigger = json!({"expression": crate::args::short_triggers::expression(when).unwrap()});
         let rollout = serde_json::from_value(json!({"spec": {"trigger": trigger}})).unwrap();
         let warnings = Preview::new(&rollout, &nodes).warnings().join("\n");
         assert_eq!(
@@ -672,7 +673,7 @@ async fn the_wait_says_once_what_a_draining_node_waits_for() {
         (2, "", "2 pods left; shop/web: Waiting for the replacement."),
         (0, "Waiting for load balancers.", "Waiting for load balancers."),
     ] {
-        let session = crate::mock::session(move |path| {
+        let session = crate::testing::mock::session(move |path| {
             let name = "deployment.apps.k8s.io";
             let node =
                 json!({"nodeRef": {"name": "a"}, "activeEvictionRequests": left, "drainMessage": message});
@@ -688,7 +689,7 @@ async fn the_wait_says_once_what_a_draining_node_waits_for() {
         let draining = rollout(&json!({"status": {"nodes": [entry("a", "Draining", "", "")]}}));
         let before = RolloutProgress::of(&draining);
         let mut after = before.clone();
-        Box::pin(super::read::describe_drains(&session, &mut after)).await;
+        Box::pin(crate::cluster::rollouts::describe_drains(&session, &mut after)).await;
         assert_eq!(
             text::changes(Some(&before), &after, now()),
             [format!("node/a Draining: {expected}")]

@@ -18,12 +18,12 @@ use kube::api::ObjectMeta;
 use kube::runtime::watcher::Event;
 use serde::Serialize;
 
-use crate::api::ApiKind;
-use crate::display::other_drains::{OtherBlockers, PodsLeft};
-use crate::display::standing::Standing;
+use crate::connection::api::ApiKind;
 use crate::error::Error;
-use crate::progress::DrainBlocker;
-use crate::same_cluster::SameCluster;
+use crate::terminal::same_cluster::SameCluster;
+use crate::views::other_drains::{OtherBlockers, PodsLeft};
+use crate::views::progress::DrainBlocker;
+use crate::views::standing::Standing;
 
 /// Everything that the page's state is computed from.
 #[derive(Default)]

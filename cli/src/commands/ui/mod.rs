@@ -26,20 +26,21 @@ use self::routes::{Query, json, text};
 use self::server::Server;
 use self::state::{State, state};
 use self::watch::watch;
-use super::check::forecast::Detail;
-use super::end::explain_deleted_node;
-use super::explain::{ExplainOutput, ExplainTarget, explain_subject};
-use super::status::other_blockers::other_blockers;
-use super::{check, report};
-use crate::api::Session;
+use super::check;
 use crate::args::CheckFlags;
+use crate::cluster::explain::{ExplainOutput, ExplainTarget, explain_subject};
+use crate::cluster::history;
+use crate::cluster::maintenance::explain_deleted_node;
+use crate::cluster::other_blockers::other_blockers;
 use crate::cluster::{installation, read};
-use crate::controller::DOCTOR;
-use crate::display::other_drains::marked_nodes;
-use crate::display::standing::Standing;
+use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::print;
 use crate::terminal::{note, printable};
+use crate::views::forecast::Detail;
+use crate::views::other_drains::marked_nodes;
+use crate::views::standing::Standing;
+use drydock_drain::text::hints::DOCTOR;
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);
@@ -119,7 +120,7 @@ pub(super) async fn run(
             Ok(forecast) => json(&forecast.summary(Detail::Brief)),
             Err(error) => failure(error),
         },
-        Query::Report => match Box::pin(report::of_period(session, None, namespace, None, clock)).await {
+        Query::Report => match Box::pin(history::of_period(session, None, namespace, None, clock)).await {
             Ok(report) => json(&report.summary([MAX_HARMS; 3], false)),
             Err(error) => failure(error),
         },
@@ -285,7 +286,7 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
             _ => {
                 let controller = installation::controller(session, clock).await;
                 health.controller_down = controller.problem(None, clock.now()).map(str::to_owned);
-                if let Some(history) = Box::pin(report::history(session)).await {
+                if let Some(history) = Box::pin(history::history(session)).await {
                     health.store_loss = history.inventory.loss;
                     let mut cache = cache.borrow_mut();
                     cache.revision += u64::from(cache.drains != history.drains);

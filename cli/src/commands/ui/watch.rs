@@ -9,9 +9,9 @@ use kube::runtime::watcher::{self, Config};
 use tokio::time::sleep;
 
 use super::cache::{Cache, Cached, Store};
-use crate::api::{DRYDOCK, warn_about};
+use crate::connection::api::{DRYDOCK, warn_about};
 use crate::error::Error;
-use crate::same_cluster::SameCluster;
+use crate::terminal::same_cluster::SameCluster;
 
 /// A watch is renewed this often, which limits how long one can hang behind a proxy.
 const WATCH_SECONDS: u32 = 60;

@@ -19,11 +19,11 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use self::objects::Objects;
-use super::dump::unapplied::Unapplied;
-use super::forecast::{ChartValues, Forecast, InstallationState, JudgedManifests};
 use crate::error::Error;
+use crate::files::dump::unapplied::Unapplied;
 use crate::terminal::printable;
-use crate::unread::UnreadResources;
+use crate::views::forecast::{ChartValues, Forecast, InstallationState, JudgedManifests};
+use crate::views::unread::UnreadResources;
 
 /// What the output says about the manifests.
 pub(super) struct Manifests {

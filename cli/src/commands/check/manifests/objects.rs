@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_drain::text::names::truncated;
 use serde_json::{Value, json};
 
-use crate::api::ApiKind;
-use crate::commands::check::dump::unapplied::{Unapplied, WORKLOADS, without_nulls};
+use crate::connection::api::ApiKind;
+use crate::files::dump::unapplied::{Unapplied, WORKLOADS, without_nulls};
 
 /// The kinds that are judged with the [`WORKLOADS`].
 const NAMESPACED: [&str; 5] = [

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::objects::{Key, Objects, describe, set};
-use crate::commands::check::dump::unapplied::WORKLOADS;
+use crate::files::dump::unapplied::WORKLOADS;
 
 /// The most pods that are made. Each gets a node.
 const MAX_PODS: usize = 20_000;

@@ -15,8 +15,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 
 use super::*;
-use crate::api::ApiKind;
-use crate::odd_values::{few, one_at_a_time};
+use crate::connection::api::ApiKind;
+use crate::testing::odd_values::{few, one_at_a_time};
 
 const NEVER: &str = "9999-12-31T23:59:59Z";
 
@@ -216,7 +216,7 @@ async fn check_every_kind(judged: Judged) {
         EvictionRequest,
         NodeMaintenance
     );
-    for known in &*crate::commands::check::dump::kinds::KNOWN {
+    for known in &*crate::files::dump::kinds::KNOWN {
         assert!(
             tested.contains(&known.resource.kind),
             "{} is not tested",

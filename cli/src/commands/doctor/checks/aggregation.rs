@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::{Check, Facts, Finding, Fix, SERVER};
-use crate::components;
+use drydock_analysis::installation::components;
 
 pub(super) const CHECK: Check = Check("Aggregation");
 /// The `ConfigMap` in `kube-system` that tells an aggregated API server how to authenticate kube-apiserver.

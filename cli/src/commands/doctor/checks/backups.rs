@@ -4,7 +4,7 @@ use drydock_drain::text::times::ago;
 use jiff::Timestamp;
 
 use super::{Check, Facts, Finding, Fix, SERVER};
-use crate::components;
+use drydock_analysis::installation::components;
 
 const CHECK: Check = Check("Backups");
 const FAILED: &str = "BackupFailed";

@@ -17,11 +17,11 @@ use kube::ResourceExt as _;
 use super::broken_webhooks::{REPAIR_WEBHOOK, is_unreachable};
 use super::permissions::cannot_read;
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling};
-use crate::components;
-use crate::controller::CONTROLLER;
 use crate::error::Error;
 use crate::output::abridged;
-use crate::selectors::is_by_name;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::is_by_name;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Bridge");
 /// The preferred namespaces for the probe: every cluster has them, and tenants usually do not control their admission policies.

@@ -13,9 +13,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 
 use super::{Check, DEFAULT_NAMESPACE, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK};
-use crate::components;
-use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Certificates");
 /// How long before a certificate expires `doctor` starts to warn. For a short-lived certificate, it starts later.

@@ -2,8 +2,8 @@
 //! server has lost data.
 
 use super::{Check, Facts, Finding, Fix};
-use crate::display::data_loss::RESTORE_FIRST;
 use crate::error::Error;
+use crate::views::data_loss::RESTORE_FIRST;
 
 pub(super) const DATA: Check = Check("Data");
 

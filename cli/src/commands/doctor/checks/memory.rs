@@ -5,8 +5,8 @@ use drydock_machinery::policy_expression::Quantity;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
 use super::{Check, Facts, Finding, Fix};
-use crate::components::{component, main_container};
-use crate::controller::CONTROLLER;
+use drydock_analysis::installation::components::{component, main_container};
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// The controller's memory use in a cluster without pods, from `docs/reference/sizes.md`.
 const BASE_MIB: usize = 35;

@@ -13,8 +13,8 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::{Check, ETCD, Facts, Finding, Fix, SERVER};
-use crate::components;
 use crate::terminal::quoted;
+use drydock_analysis::installation::components;
 
 const CHECK: Check = Check("Storage");
 const PROVISIONER: &str = "k8s.io/minikube-hostpath";

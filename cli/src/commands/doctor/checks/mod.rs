@@ -61,11 +61,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::aggregation::AUTHENTICATION;
 pub(crate) use self::causes::keep_causes;
 pub(crate) use self::nodes::cordon_probe;
-use crate::components;
-use crate::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
-use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::terminal::quoted;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
 pub(crate) const API_SERVICES: [&str; 2] = [API_SERVICE, "v1alpha1.coordination.k8s.io"];
 pub(crate) const INSTALLER: &str = "drydock-installer";

@@ -15,10 +15,10 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyEgressRule, N
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, Read, SERVER, pods};
-use crate::api::DRYDOCK;
-use crate::components;
-use crate::controller::CONTROLLER;
+use crate::connection::api::DRYDOCK;
 use crate::error::Error;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Network");
 const QUESTION: &str = "Whether NetworkPolicies admit new connections from kube-apiserver (Helm: networkPolicy.controlPlane.cidrs)";

@@ -17,8 +17,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix};
-use crate::controller::ControllerLiveness;
-use crate::restored::is_restored;
+use drydock_analysis::installation::liveness::ControllerLiveness;
+use drydock_analysis::restored::is_restored;
 
 const CHECK: Check = Check("Nodes");
 
@@ -163,7 +163,7 @@ fn left_detached(pod: &Pod) -> Option<Finding> {
 fn restored(maintenance: &NodeMaintenance) -> Option<Finding> {
     let name = maintenance.metadata.name.as_deref()?;
     let (text, command) = hint(RESTORED, name)?;
-    (is_restored(maintenance) && maintenance.spec.stage != Stage::Complete).then(|| {
+    (is_restored(&maintenance.metadata) && maintenance.spec.stage != Stage::Complete).then(|| {
         CHECK.warning(
             format!("The restored maintenance {name} is not confirmed."),
             Fix { text, command },
@@ -173,7 +173,7 @@ fn restored(maintenance: &NodeMaintenance) -> Option<Finding> {
 
 fn restored_rollout(rollout: &NodeRollout) -> Option<Finding> {
     let name = rollout.metadata.name.as_deref()?;
-    (is_restored(rollout) && !is_complete(rollout)).then(|| {
+    (is_restored(&rollout.metadata) && !is_complete(rollout)).then(|| {
         CHECK.warning(
             format!("The rollout {name} was restored from a backup, and is not confirmed."),
             Fix::new(

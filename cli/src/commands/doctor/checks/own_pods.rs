@@ -6,7 +6,7 @@ use drydock_drain::phrases;
 use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS};
 use super::rehearsal::{CHECK, DryRunOutcome, OwnPodAttempt};
 use super::{ETCD, Facts, Finding, Fix, INSTALLER, SERVER};
-use crate::controller::CONTROLLER;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(crate) const NODE_AGENT: &str = "drydock-node-agent";
 

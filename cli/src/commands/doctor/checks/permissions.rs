@@ -5,9 +5,9 @@ use drydock_machinery::names::API_SERVICE;
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
-use crate::components;
-use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Permissions");
 /// A placeholder for Drydock's namespace in a [`Rule`].

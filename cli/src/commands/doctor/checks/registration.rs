@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceCondition};
 
 use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, Status, aggregation, workloads};
-use crate::components;
 use crate::error::Error;
+use drydock_analysis::installation::components;
 
 pub(super) const CHECK: Check = Check("APIService");
 const SERVICE_NOT_FOUND: &str = "ServiceNotFound";

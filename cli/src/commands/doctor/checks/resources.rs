@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use kube::ResourceExt as _;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, Prerequisites, SERVER};
-use crate::controller::CONTROLLER;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Resources");
 

@@ -8,8 +8,8 @@ use drydock_drain::webhooks::AdmissionWebhook;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use super::{AnyWebhookConfig, Check, Facts, Finding, Fix, Read, WebhookFeature};
-use crate::components;
-use crate::controller::CONTROLLER;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(crate) const PREEMPTION: WebhookFeature = WebhookFeature {
     check: Check("Preemption"),

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::{Check, ETCD, ETCD_CLIENT, Facts, Finding, Fix, SERVER};
-use crate::components;
+use drydock_analysis::installation::components;
 
 pub(super) const STORE: Check = Check("Store");
 const CHOOSE: &str = "Choose one store: see docs/operations/etcd.md#if-the-wrong-store-serves.";

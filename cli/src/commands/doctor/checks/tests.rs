@@ -20,8 +20,8 @@ pub(crate) use self::bridge::protected;
 use super::Status::{Failed, NotChecked, Warning};
 use super::scheduling::{GATE, PREEMPTION};
 use super::*;
-use crate::golden;
 use crate::terminal::Colour;
+use crate::testing::golden;
 
 const SECRET: &str = "drydock-apiserver-serving";
 /// How the last line of a report begins if there is no warning or failure. It does not say "healthy", because the fixture lacks
@@ -54,7 +54,7 @@ fn issue(host: &str, ca_end: i32) -> Certificates {
 
 fn pod(component: &str) -> Value {
     json!({
-        "metadata": {"name": format!("{component}-0"), "labels": {crate::components::NAME_LABEL: component}},
+        "metadata": {"name": format!("{component}-0"), "labels": {drydock_analysis::installation::components::NAME_LABEL: component}},
         "spec": {
             "nodeName": "a",
             "containers": [{"name": "main", "image": concat!("registry.example.com:5000/d:", env!("CARGO_PKG_VERSION"))}],
@@ -420,7 +420,8 @@ fn permissions_and_versions_are_checked() {
 #[test]
 fn a_maintenance_of_a_deleted_node_is_reported() {
     check(Warning, "kubectl drydock complete m\n", |facts| {
-        let spec = json!({"stage": "Drain", "nodeSelector": crate::selectors::nodes_by_name(vec!["gone"])});
+        let spec =
+            json!({"stage": "Drain", "nodeSelector": crate::args::selectors::nodes_by_name(vec!["gone"])});
         facts.maintenances = Ok(typed(
             json!([{"metadata": {"name": "m"}, "spec": spec, "status": {"selectedNodes": 0}}]),
         ));

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use drydock_drain::pods::pod_fields;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
-use crate::components;
-use crate::controller::CONTROLLER;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Versions");
 pub(super) const PLUGIN: &str = env!("CARGO_PKG_VERSION");

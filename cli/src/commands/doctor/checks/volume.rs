@@ -9,10 +9,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 
 use super::{ETCD, Facts, Fix};
-use crate::api::typed;
-use crate::components;
+use crate::connection::api::typed;
 use crate::output::abridged;
 use crate::terminal::quoted;
+use drydock_analysis::installation::components;
 
 const STEPS: &str = "docs/operations/backup-restore.md#if-no-node-fits-the-volume";
 /// The names of the server's volumes in its pod.

@@ -10,8 +10,8 @@ use super::volume::out_of_reach;
 use super::{
     Check, ETCD, FIX_API_FIRST, Facts, Finding, FindingOrigin, Fix, INSTALLER, SERVER, Workload, network,
 };
-use crate::components;
-use crate::controller::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
 
 pub(super) const ETCD_CHECK: Check = Check("Etcd");
 pub(super) const SERVER_CHECK: Check = Check("Server");

@@ -40,12 +40,12 @@ use super::checks::rehearsal::{
     Untried,
 };
 use super::checks::{Facts, Read, Workload as Component};
-use crate::api::{Session, optional};
-use crate::concurrent::MOST_CALLS;
-use crate::connection::CLIENT;
-use crate::controller::CONTROLLER;
+use crate::args::connection::CLIENT;
+use crate::connection::api::{Session, optional};
+use crate::connection::concurrent::MOST_CALLS;
 use crate::error::Error;
 use crate::output::counted;
+use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// How many jobs run at a time. Each has one call in flight. One call is left for the other checks of `doctor`.
 const CONCURRENCY: usize = MOST_CALLS - 1;

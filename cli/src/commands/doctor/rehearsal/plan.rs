@@ -16,11 +16,12 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::Value;
 
-use crate::api::{ApiKind, Session, optional};
 use crate::commands::doctor::checks::own_pods::{NODE_AGENT, values_section};
 use crate::commands::doctor::checks::rehearsal::Untried;
 use crate::commands::doctor::checks::{Facts, Read, bridge};
-use crate::components::{self, NAME_LABEL};
+use crate::connection::api::{ApiKind, Session, optional};
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::NAME_LABEL;
 
 /// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
 pub(crate) type SurgeSettings = (SurgeMode, bool);

@@ -7,10 +7,10 @@ use drydock_drain::surge::SurgeMode;
 use super::*;
 use crate::commands::doctor::checks::tests::protected;
 use crate::commands::doctor::checks::{Status as Verdict, diagnose, text};
-use crate::components::NAME_LABEL;
-use crate::components::SERVER;
-use crate::mock;
 use crate::terminal::Colour;
+use crate::testing::mock;
+use drydock_analysis::installation::components::NAME_LABEL;
+use drydock_analysis::installation::components::SERVER;
 
 /// The namespace in which a surge has detached the only pod of each Deployment.
 const SURGING: &str = "surging";
@@ -145,7 +145,8 @@ impl Cluster {
         let (pods, mut facts) = (Arc::default(), protected());
         let session = self.session(Arc::clone(&pods));
         let namespace = |(name, ..): &(String, String, usize)| json!({"metadata": {"name": name}});
-        facts.namespaces = crate::api::typed(self.deployments.iter().map(namespace).collect::<Vec<_>>());
+        facts.namespaces =
+            crate::connection::api::typed(self.deployments.iter().map(namespace).collect::<Vec<_>>());
         let account = |name: &str| Account {
             name: name.to_owned(),
             client: (!self.forbidden_accounts.contains(name)).then(|| session.client()),

@@ -17,11 +17,11 @@ use self::nodes::Zone;
 use self::other_drains::OtherDrain;
 use self::rollouts::ShownRollout;
 use super::cache::{Cache, Eviction, Health, WatchStatus};
-use crate::display::data_loss::{DataLossWarning, data_loss_warnings};
-use crate::display::standing::Standing;
-use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
-use crate::restored;
-use crate::same_cluster::SameCluster;
+use crate::terminal::same_cluster::SameCluster;
+use crate::views::data_loss::{DataLossWarning, data_loss_warnings};
+use crate::views::progress::{DrainBlocker, DrainSnapshot, is_routine};
+use crate::views::standing::Standing;
+use drydock_analysis::restored;
 
 /// The most rows that the browser gets in each of these lists: blockers, evictions, and other programs' drains.
 const MAX_ROWS: usize = 200;
@@ -106,7 +106,7 @@ struct Maintenance {
 
 pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Timestamp) -> State<'a> {
     let snapshot = |object: &NodeMaintenance| {
-        if !restored::is_restored(object) {
+        if !restored::is_restored(&object.metadata) {
             return DrainSnapshot::from_status(object);
         }
         let mut object = object.clone();

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::other_drains::OtherDrain;
 use super::rollouts::Membership;
-use crate::progress::{DrainSnapshot, is_routine};
+use crate::views::progress::{DrainSnapshot, is_routine};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 

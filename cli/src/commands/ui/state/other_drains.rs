@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
 use crate::commands::ui::cache::Cache;
-use crate::progress::DrainBlocker;
+use crate::views::progress::DrainBlocker;
 
 /// A node that another program has cordoned, tainted or deleted for a drain, or that has a preemption notice from its cloud.
 #[derive(Serialize)]

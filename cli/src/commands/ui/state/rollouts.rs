@@ -10,9 +10,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::commands::rollout::advice::{RolloutExplanation, SkippableNodes};
-use crate::commands::rollout::progress::{RolloutProgress, RolloutState};
-use crate::same_cluster::SameCluster;
+use crate::terminal::same_cluster::SameCluster;
+use crate::views::rollout::advice::{RolloutExplanation, SkippableNodes};
+use crate::views::rollout::progress::{RolloutProgress, RolloutState};
 
 /// A node's phase in one rollout.
 #[derive(Serialize)]

@@ -5,8 +5,8 @@ use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::typed;
 use crate::commands::ui::cache::{Cached, Store};
+use crate::connection::api::typed;
 use crate::error::Error;
 
 fn put<K: Cached>(store: &mut Store<K>, object: &Value) -> bool {
@@ -182,7 +182,7 @@ fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
 fn a_tile_has_the_phases_of_its_node_in_unfinished_rollouts() {
     let mut cache = Cache::default();
     let rollout = |name: &str, status: Value| {
-        let pool = crate::selectors::nodes_by_labels("pool=old").unwrap();
+        let pool = crate::args::selectors::nodes_by_labels("pool=old").unwrap();
         json!({"metadata": {"name": name, "uid": name}, "spec": {"nodeSelector": pool}, "status": status})
     };
     let failed = json!({"nodes": [{"name": "b", "uid": "b", "phase": "Failed"}]});

@@ -1,7 +1,7 @@
 //! Tests of `doctor` on a cluster without Drydock.
 
 use super::*;
-use crate::api::merged;
+use crate::connection::api::merged;
 
 fn class(name: &str, provisioner: &str, is_default: bool) -> Value {
     let annotations = json!({"storageclass.kubernetes.io/is-default-class": is_default.to_string()});

@@ -2,9 +2,9 @@
 //! must not call Drydock healthy.
 
 use super::*;
-use crate::api::merged;
 use crate::commands::doctor::checks::bridge::probe_namespaces;
-use crate::selectors::NAMESPACE_LABEL;
+use crate::connection::api::merged;
+use drydock_analysis::installation::components::NAMESPACE_LABEL;
 
 fn namespace(name: &str, team: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {NAMESPACE_LABEL: name, "team": team}}})

@@ -1,0 +1,4 @@
+//! Judges Drydock's installation by the objects that it consists of.
+
+pub mod components;
+pub mod liveness;
