@@ -2,6 +2,8 @@
 //! so nothing here decides whether a pod is evicted.
 //!
 //! - [`preflight`], [`checks`]: the simulation behind the commands `preflight` and `check`, and the names of its findings.
+//! - [`manifests`]: the cluster that would run a set of manifests, for that simulation.
+//! - `surge_advice`: whether a workload is advised to opt in to surges.
 //! - [`explain`]: why a pod has not been evicted yet.
 //! - [`installation`]: whether Drydock's controller runs, and whether its eviction bridge works.
 //! - [`kubectl_filter`]: which pods `kubectl drain` would evict or refuse.
@@ -19,6 +21,7 @@ pub mod explain;
 pub mod installation;
 pub mod kubectl_filter;
 pub mod long_waits;
+pub mod manifests;
 pub mod missing_nodes;
 pub mod node_state;
 pub mod packed;
@@ -27,5 +30,6 @@ mod readiness;
 pub mod rehearsal;
 mod resize;
 pub mod restored;
+mod surge_advice;
 pub mod trim;
 pub mod workloads;

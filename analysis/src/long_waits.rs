@@ -52,7 +52,7 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
         InterceptorIndex::new(facts),
     );
     let with_workers = facts.workloads_with_workers();
-    for packed in &facts.pods {
+    for packed in facts.pods.iter() {
         let found = &packed.unpack();
         let pod = &found.pod;
         if pod_fields::is_terminal(pod) || matches!(rules.treat(&PodProfile::of(pod)), PodTreatment::Stay(_))
@@ -126,12 +126,14 @@ fn wait<'a>(
             let own = surge::timeout(&workload.metadata).ok().flatten();
             SurgeTimeout::of(
                 own,
-                facts.surge_timeout.unwrap_or(surge::DEFAULT_TIMEOUT),
+                facts.settings.surge_timeout,
                 Some(StartupTimes::of(pod, None)),
             )
         }),
         at_once: deployment.map_or(set.map_or(1, |set| set.max_unavailable), |one| {
-            one.with_defaults(namespace, None).max_surge.max(1)
+            one.with_defaults(namespace, facts.settings.max_surge)
+                .max_surge
+                .max(1)
         }),
         hooks: acting
             .filter_map(|hook| Some((hooks::name(hook), seconds(hook.spec.timeout_seconds?))))
@@ -208,6 +210,7 @@ fn text(duration: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use drydock_drain::settings::Settings;
     use drydock_drain::surge::{MAX_SURGE_ANNOTATION, SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION};
     use serde_json::{Value, from_value, json};
 
@@ -238,7 +241,10 @@ mod tests {
         ClusterFacts {
             pods: pods.collect(),
             workloads: Workloads::new(&[web], &[], &[], &[]),
-            surge: SurgeMode::All,
+            settings: Settings {
+                surge: SurgeMode::All,
+                ..Settings::default()
+            },
             ..ClusterFacts::default()
         }
     }

@@ -9,6 +9,7 @@ use drydock_drain::metadata::annotation;
 use drydock_drain::pods::busy::SAFE_TO_EVICT;
 use drydock_drain::pods::empty_dirs::DISPOSABLE_VOLUMES;
 use drydock_drain::pods::{self, operators, pod_fields};
+use drydock_drain::settings::Settings;
 use drydock_drain::surge::{
     self, ArgoRollout, NoSurgeReason, PodChoice, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode,
     SurgeOptIn, TemplateFacts, WorkloadList,
@@ -218,23 +219,24 @@ impl WorkloadSummary {
         surge::joint_opt_in(&self.template_metadata(), &self.metadata)
     }
 
-    /// How the workload has opted in to surges, or why it has not, under the controller's `--surge`, `--surge-workloads` and
-    /// `--surge-argo-rollouts`. `None` for a StatefulSet.
+    /// How the workload has opted in to surges, or why it has not. `None` for a StatefulSet.
     pub(crate) fn surge_opt_in(
         &self,
-        (mode, listed): (SurgeMode, &WorkloadList),
-        surges_rollouts: bool,
+        settings: &Settings,
         pod: PodChoice<'_>,
         namespace: Option<&ObjectMeta>,
     ) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
         let kind = self.deployment.as_ref()?.kind;
         Some(match kind {
-            ReplicaSetOwner::Rollout if mode != SurgeMode::Off && !surges_rollouts => {
+            ReplicaSetOwner::Rollout if settings.surge != SurgeMode::Off && !settings.surges_rollouts => {
                 Err(NoSurgeReason::RolloutsOff)
             }
-            ReplicaSetOwner::Rollout | ReplicaSetOwner::Deployment => {
-                surge::select((mode, listed), pod, (kind, &self.metadata), namespace)
-            }
+            ReplicaSetOwner::Rollout | ReplicaSetOwner::Deployment => surge::select(
+                (settings.surge, settings.listed()),
+                pod,
+                (kind, &self.metadata),
+                namespace,
+            ),
         })
     }
 

@@ -4,11 +4,11 @@ use std::fmt;
 
 use drydock_connect::objects::NO_STATUS;
 use drydock_drain::stand_in;
+use drydock_drain::text::hints::DOCTOR;
 use kube::core::Status;
 
 use crate::terminal::printable;
 use crate::terminal::same_cluster::SameCluster;
-use drydock_drain::text::hints::DOCTOR;
 
 /// The exit codes. `docs/reference/plugin.md` documents them; a test compares the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -39,6 +39,7 @@
 //!
 //! # Helpers
 //!
+//! - [`settings`]: the chart's settings, as the controller publishes them and as the plugin assumes them.
 //! - [`metadata`]: reading an annotation.
 //! - [`phrases`]: the words that Drydock reads back from its own messages, such as how an interceptor ended.
 //! - [`text`]: names, times, shell commands and advice in messages.
@@ -62,6 +63,7 @@ pub mod requests;
 pub mod role;
 pub mod rollout;
 pub mod self_test;
+pub mod settings;
 pub mod stand_in;
 pub mod surge;
 pub mod text;

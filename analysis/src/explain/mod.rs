@@ -44,7 +44,8 @@ use drydock_drain::phrases;
 use drydock_drain::pods::returned_pods::was_evicted_long_ago;
 use drydock_drain::pods::{self, pod_fields};
 use drydock_drain::requests::taints;
-use drydock_drain::surge::{Detachment, SurgeMode, WorkloadList};
+use drydock_drain::settings::Settings;
+use drydock_drain::surge::Detachment;
 use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, PersistentVolumeClaim, Pod};
@@ -115,7 +116,6 @@ impl Facts<'_> {
 /// The other objects that a pod's explanation uses, as far as the user may read them. The caller may leave a field empty if no
 /// explained pod needs it.
 #[derive(Debug, Clone, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RelatedObjects {
     /// The pods of the pod's namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
@@ -129,14 +129,8 @@ pub struct RelatedObjects {
     pub claims: Vec<PersistentVolumeClaim>,
     /// By the UID of a pod of a Deployment or an Argo Rollout, a `ResourceQuota` that allows no further pod like it.
     pub full_quotas: HashMap<String, String>,
-    /// The controller's `--surge`. This field and the next four are needed only for a pod of a Deployment or an Argo Rollout.
-    pub surge: SurgeMode,
-    /// The controller's `--surge-workloads`.
-    pub surge_workloads: WorkloadList,
-    /// Whether the controller's flags could not be read, and are assumed.
-    pub is_surge_assumed: bool,
-    /// The controller's `--surge-argo-rollouts`.
-    pub surges_rollouts: bool,
+    /// The chart's settings. Needed only for a pod of a Deployment or an Argo Rollout.
+    pub settings: Settings,
     /// The pod's Namespace, and possibly others.
     pub namespaces: Vec<Namespace>,
     /// Warning Events, including those of the unready pod that this pod waits for; see [`awaited_pod`].

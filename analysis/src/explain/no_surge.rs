@@ -5,9 +5,8 @@
 
 use drydock_client::reason::Reason;
 use drydock_drain::autoscalers::karpenter;
-use drydock_drain::pods::empty_dirs::likely_content;
-use drydock_drain::pods::local_data::VolumeContent;
 use drydock_drain::pods::pod_fields;
+use drydock_drain::settings::Settings;
 use drydock_drain::surge::{
     self, ALWAYS, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, NoSurgeReason, PodChoice, PodFacts,
     SURGE_ANNOTATION, SurgeMethod, SurgeMode, SurgeOptIn, Topology,
@@ -19,6 +18,7 @@ use serde_json::json;
 
 use super::steps::{Advice, text_only, with_undo};
 use super::{Explanation, Facts, opt_in, scheduling};
+use crate::surge_advice::{self, Evidence, SurgeChange};
 use crate::workloads;
 use crate::workloads::{WorkloadSummary, owner};
 
@@ -34,19 +34,15 @@ fn consent(
     // The request is better evidence than the mode, which is a guess for a user who may not read the controller's Lease.
     let statuses = facts.request.iter().flat_map(|request| &request.status);
     let mut listed = statuses.flat_map(|status| &status.target_interceptors);
-    let (mode, surges_rollouts) = if listed.any(|one| one.name == DEPLOYMENT_INTERCEPTOR) {
-        (SurgeMode::All, true)
-    } else {
-        (related.surge, related.surges_rollouts)
+    let surging = Settings {
+        surge: SurgeMode::All,
+        ..Settings::default()
     };
+    let is_listed = listed.any(|one| one.name == DEPLOYMENT_INTERCEPTOR);
+    let settings = if is_listed { &surging } else { &related.settings };
     let is_named = surge::is_named_on(&json!({"metadata": pod.metadata}));
     let choice = PodChoice::new(&pod.metadata, is_named);
-    workload.surge_opt_in(
-        (mode, &related.surge_workloads),
-        surges_rollouts,
-        choice,
-        namespace,
-    )
+    workload.surge_opt_in(settings, choice, namespace)
 }
 
 /// A sentence that names the source of the workload's opt-in, or says that it is unknown.
@@ -61,7 +57,7 @@ pub(super) fn opt_in_source(facts: &Facts<'_>) -> Option<String> {
     };
     match consent(&present, pod, facts.related.workloads.of(pod)?)? {
         Ok(source) => Some(format!("Opted in by {source}.")),
-        Err(NoSurgeReason::NotAnnotated(_)) if facts.related.is_surge_assumed => Some(
+        Err(NoSurgeReason::NotAnnotated(_)) if facts.related.settings.surge_workloads.is_none() => Some(
             "Not checked: whether the chart's surge.workloads opts the workload in. The controller's Lease cannot be read."
                 .to_owned(),
         ),
@@ -109,10 +105,24 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     }
 }
 
-/// Why this opt-in, together with a rolling update, is not advised, as a clause: it may do harm, or would not free the pod.
-fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: SurgeOptIn) -> Option<String> {
+/// Why the opt-in and this change are not advised, as a clause.
+fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, change: SurgeChange) -> Option<String> {
+    let evidence = obstacle(facts, workload, change).map_or(Evidence::Helps, Evidence::Objection);
+    surge_advice::decide(workload, change, evidence).err()
+}
+
+/// What the live state shows in place of a trial: why a surge would do harm, or would not free the pod.
+fn obstacle(facts: &Facts<'_>, workload: &WorkloadSummary, change: SurgeChange) -> Option<String> {
     let (pod, mut deployment) = (facts.pod?, workload.deployment.clone()?);
-    let needs_edit = std::mem::take(&mut deployment.is_recreated);
+    if let Some(harm) = surge_advice::objection_of_pod(pod) {
+        return Some(harm.to_owned());
+    }
+    deployment.is_recreated = false;
+    let consent = if change == SurgeChange::LiftGuards {
+        SurgeOptIn::Always
+    } else {
+        SurgeOptIn::Ordinary
+    };
     let mut present = lasting_facts(facts, pod, workload, &deployment);
     let pdbs = budgets::of_pod(pod, facts.budgets);
     present.allows_second_writer |= !consent.is_guarded();
@@ -133,16 +143,9 @@ fn why_not_advised(facts: &Facts<'_>, workload: &WorkloadSummary, consent: Surge
         .iter()
         .flat_map(|one| &one.status)
         .any(|status| status.current_healthy < status.desired_healthy);
-    let why = match (
-        surge::method(consent, &deployment, &present),
-        workload.why_no_surge_is_advised(needs_edit),
-    ) {
-        (_, Some(harm)) if consent.is_guarded() => harm,
-        _ if likely_content(pod) == Some(VolumeContent::Data) => {
-            "a replacement would start without the data in the pod's emptyDir"
-        }
-        (Err(skip), _) => return Some(skip.to_string()),
-        (Ok(SurgeMethod::EvictFirst(obstacle)), _) => return Some(obstacle.to_string()),
+    let why = match surge::method(consent, &deployment, &present) {
+        Err(skip) => return Some(skip.to_string()),
+        Ok(SurgeMethod::EvictFirst(obstacle)) => return Some(obstacle.to_string()),
         _ if let Some(quota) = pod
             .metadata
             .uid
@@ -185,11 +188,11 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     match (&skip, facts.related.workloads.of(pod)) {
         // An unready pod is not surged, so an opt-in would not free it.
         (NoSurgeReason::NotAnnotated(_), Some(workload)) if pod_fields::is_ready(pod) => {
-            let objection = why_not_advised(facts, workload, SurgeOptIn::Ordinary);
+            let objection = why_not_advised(facts, workload, SurgeChange::OnlyOptIn);
             opt_in::missing(facts, explanation, workload, &skip, objection.as_deref())
         }
         (NoSurgeReason::SecondWriter(_), Some(workload))
-            if why_not_advised(facts, workload, SurgeOptIn::Always).is_none() =>
+            if why_not_advised(facts, workload, SurgeChange::LiftGuards).is_none() =>
         {
             second_writer_advice(facts, explanation, &skip).unwrap_or_default()
         }
@@ -200,7 +203,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         // the surge.
         (NoSurgeReason::Recreate, Some(workload))
             if pod.spec.as_ref().and_then(surge::shared_volume).is_none()
-                && why_not_advised(facts, workload, SurgeOptIn::Ordinary).is_none() =>
+                && why_not_advised(facts, workload, SurgeChange::RollingUpdate).is_none() =>
         {
             let and_opt_in = match consent(facts, pod, workload) {
                 Some(Ok(_)) => "",

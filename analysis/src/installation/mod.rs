@@ -1,4 +1,5 @@
 //! Judges Drydock's installation by the objects that it consists of.
 
+pub mod bridge;
 pub mod components;
 pub mod liveness;

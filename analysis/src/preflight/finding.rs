@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::pods::pod_fields;
 use drydock_machinery::excerpt::cut;
-use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
 use super::doubt::Doubt;
 use crate::checks::Check;
+use crate::surge_advice::SurgeChange;
 
 /// Longer messages are cut, since messages quote what tenants wrote, such as a list of finalizers.
 const MAX_MESSAGE_BYTES: usize = 2000;
@@ -22,21 +21,6 @@ pub enum Severity {
     Warns,
     /// Good to know.
     Notes,
-}
-
-/// What a workload has to change, besides opting in, to get a surge.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SurgeChange {
-    /// Nothing.
-    OnlyOptIn,
-    /// It has to allow an extra pod.
-    MaxSurge,
-    /// It has to replace the strategy `Recreate`.
-    RollingUpdate,
-    /// It has to consent to a second writer or coordinator, with `surge: always`.
-    LiftGuards,
-    /// Nothing, but the chart has to turn surges on for its kind.
-    TurnOn,
 }
 
 /// A problem or a notable fact that a drain will run into.
@@ -69,6 +53,9 @@ pub struct Finding {
     /// The change that might remove the cause. It becomes the remedy only after a second prediction has confirmed that.
     #[serde(skip)]
     pub surge_change: Option<SurgeChange>,
+    /// Why the surge that this finding is about does harm or fails, as a clause.
+    #[serde(skip)]
+    pub objection: Option<String>,
     /// Whether the cause is a hook or an interceptor with `onFailure: Block`, whose wait a drainer's deadline does not end.
     #[serde(skip)]
     pub outlasts_deadline: bool,
@@ -89,6 +76,7 @@ impl Severity {
             remedy: None,
             doubt: None,
             surge_change: None,
+            objection: None,
             outlasts_deadline: false,
         }
     }
@@ -117,6 +105,16 @@ impl Finding {
         self
     }
 
+    pub(super) fn with_objection(mut self, why: impl Into<Option<String>>) -> Self {
+        self.objection = why.into().map(|why| cut(&why, MAX_MESSAGE_BYTES).into_owned());
+        self
+    }
+
+    /// Like [`Self::because`], for a harm that a surge causes.
+    pub(super) fn harm_of_surge(self, cause: &str) -> Self {
+        self.because(cause).with_objection(format!("with one, {cause}"))
+    }
+
     pub(super) fn with_remedy(mut self, remedy: impl Into<Option<&'static str>>) -> Self {
         self.remedy = remedy.into();
         self
@@ -136,11 +134,6 @@ impl FindingCollector {
     pub(super) fn on_node(&mut self, node: &str, mut finding: Finding) -> &mut Vec<String> {
         node.clone_into(&mut finding.node);
         self.0.entry(finding).or_default()
-    }
-
-    pub(super) fn add(&mut self, pod: &Pod, finding: Finding) {
-        self.on_node(pod_fields::node(pod), finding)
-            .push(pod_fields::full_name(pod));
     }
 
     /// The merged findings, sorted by node. Within a node, those that block the drain come first.

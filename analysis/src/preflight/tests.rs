@@ -1,5 +1,6 @@
-use drydock_drain::pods;
-use drydock_drain::surge::{SURGE_ANNOTATION, SurgeMode};
+use drydock_drain::pods::{self, pod_fields};
+use drydock_drain::settings::{Settings, Source};
+use drydock_drain::surge::SURGE_ANNOTATION;
 use drydock_machinery::interceptors::LIST_ANNOTATION;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -111,21 +112,20 @@ impl Scene {
     }
 
     fn predict(&self) -> Prediction {
-        self.verdict(|facts| {
-            let mut prediction = predict(facts, NOW.parse().unwrap());
-            advise_surges(facts, NOW.parse().unwrap(), &mut prediction);
-            prediction
-        })
+        self.verdict(|facts| predict_with_advice(facts, NOW.parse().unwrap()))
     }
 
     /// Runs `judge` on the scene. Also asserts that the result stays the same if the objects are trimmed, as the kubectl plugin
     /// trims them to save memory.
     fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&mut ClusterFacts) -> T) -> T {
         let (mut whole, mut trimmed) = (self.facts(), self.facts());
-        for (resident, pod) in whole.all_pods.iter_mut().zip(self.0["pods"].as_array().unwrap()) {
+        for (resident, pod) in std::sync::Arc::make_mut(&mut whole.all_pods)
+            .iter_mut()
+            .zip(self.0["pods"].as_array().unwrap())
+        {
             resident.metadata = std::sync::Arc::new(typed(pod["metadata"].clone()));
         }
-        trimmed.all_nodes = trimmed.all_nodes.into_iter().map(trim::node).collect();
+        trimmed.all_nodes = trimmed.all_nodes.iter().cloned().map(trim::node).collect();
         trimmed.services = trimmed.services.into_iter().map(trim::service).collect();
         trimmed.claims = trimmed.claims.into_iter().map(trim::claim).collect();
         trimmed.volumes = trimmed.volumes.into_iter().map(trim::volume).collect();
@@ -142,8 +142,19 @@ impl Scene {
         let nodes: Vec<String> = typed(part("drain"));
         let (pods, mut packer) = (typed::<Vec<ParsedPod>>(part("pods")), PodPacker::default());
         ClusterFacts {
-            is_surge_assumed: part("assumed") == true,
-            has_gate: part("gate") == true,
+            settings: Settings {
+                source: if part("assumed") == true {
+                    Source::Assumed
+                } else {
+                    Source::Published
+                },
+                surge: part("surge").as_str().unwrap().parse().unwrap(),
+                surge_workloads: part("listed").as_str().unwrap_or_default().parse().ok(),
+                surges_rollouts: part("argo") == true,
+                max_surge: part("maxSurge").as_str().map(|text| text.parse().unwrap()),
+                has_gate: part("gate") == true,
+                ..Settings::default()
+            },
             spec: typed(part("spec")),
             pods: pods
                 .iter()
@@ -152,7 +163,7 @@ impl Scene {
                 .collect(),
             nodes,
             all_pods: pods.iter().map(|found| packer.summarize(&found.pod)).collect(),
-            all_nodes: typed(part("nodes")),
+            all_nodes: typed::<Vec<_>>(part("nodes")).into(),
             budgets: typed(part("budgets")),
             claims: typed(part("claims")),
             quotas: typed(part("quotas")),
@@ -164,7 +175,6 @@ impl Scene {
                 &typed::<Vec<_>>(part("sets")),
                 typed::<Option<_>>(part("hpa")).map(trim::autoscaler).as_slice(),
             ),
-            surges_rollouts: part("argo") == true,
             volumes: typed(part("volumes")),
             namespaces: [("shop".to_owned(), typed(part("namespace")))].into(),
             rules: typed(part("rules")),
@@ -173,9 +183,6 @@ impl Scene {
             maintenances: typed(part("maintenances")),
             webhooks: typed(part("webhooks")),
             own_pods: typed(part("own")),
-            surge: part("surge").as_str().unwrap().parse::<SurgeMode>().unwrap(),
-            surge_workloads: part("listed").as_str().unwrap_or_default().parse().unwrap(),
-            surge_timeout: None,
             controller_down: typed(part("down")),
             ..ClusterFacts::default()
         }

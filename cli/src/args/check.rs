@@ -28,7 +28,7 @@ pub struct CheckFlags {
     /// manifests, -n is the namespace of the objects that have none. Repeatable.
     #[arg(short = 'f', long, value_name = "FILE")]
     pub filename: Vec<PathBuf>,
-    /// Predict with the list surge.workloads of this values file for Drydock's chart, in place of the installed list.
+    /// Predict with these values of Drydock's chart, such as surge.workloads, in place of the installed ones.
     #[arg(long, value_name = "FILE")]
     pub values: Option<PathBuf>,
     /// Exit with 8 on these findings. A blocked drain always counts, unless you pass never.

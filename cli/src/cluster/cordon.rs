@@ -1,20 +1,20 @@
 //! Cordons nodes as kubectl does, for `cordon` and `drain --kubectl-compatible`. A NodeMaintenance ("maintenance") lets Drydock's
 //! controller cordon the node, so the user needs no permission to patch nodes.
 
-use crate::args::selectors;
-use crate::args::{COMPATIBLE_TTL_SECONDS, Format, NodesFlags};
-use crate::cluster::maintenance::{self, is_active, name_for};
-use crate::cluster::read;
-use crate::connection::api::Session;
-use crate::error::Error;
-use crate::output::{list, print_as, print_step};
-use crate::terminal::note;
 use drydock_analysis::node_state;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::json;
+
+use crate::args::{COMPATIBLE_TTL_SECONDS, Format, NodesFlags, selectors};
+use crate::cluster::maintenance::{self, is_active, name_for};
+use crate::cluster::read;
+use crate::connection::api::Session;
+use crate::error::Error;
+use crate::output::{list, print_as, print_step};
+use crate::terminal::note;
 
 /// Prints a line such as `node/NAME cordoned`, with kubectl's suffix in a dry run. The line goes to standard output, or to
 /// standard error if `-o` reserves standard output for objects.

@@ -1,21 +1,20 @@
-//! Finds Drydock in the cluster, and reads the state of its controller and of the bridge (our eviction webhook). It uses only
-//! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
+//! Finds Drydock in the cluster, and reads its settings, and the state of its controller and of the bridge (our eviction webhook).
+//! It uses only built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
-use drydock_analysis::preflight::ClusterFacts;
-use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting};
+use drydock_analysis::installation::bridge::BridgeStatus;
+use drydock_analysis::installation::components::{self, DEFAULT_NAMESPACE, WEBHOOK};
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness, lease_namespace};
 use drydock_drain::pods::own_pods::{DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_drain::pods::pod_fields;
-use drydock_drain::self_test::BridgeFailure;
+use drydock_drain::settings::{Settings, WORKLOADS_ANNOTATION};
 use drydock_drain::stand_in;
+use drydock_drain::surge::WorkloadList;
 use drydock_drain::text::hints::DOCTOR;
-use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
-use drydock_machinery::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
 use serde_json::{Value, json};
@@ -23,55 +22,149 @@ use serde_json::{Value, json};
 use crate::connection::api::Session;
 use crate::error::Error;
 use crate::terminal::note;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, WEBHOOK};
-use drydock_analysis::installation::components::{NAMESPACE_LABEL, is_by_name};
-pub(crate) use drydock_analysis::installation::liveness::lease_namespace;
-use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
-/// The namespace and name of drydock-apiserver's Service, from the `APIService`.
-pub(crate) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
-    let found: Option<APIService> = session.find(None, API_SERVICE).await?;
-    let service = found.and_then(|found| found.spec?.service);
-    Ok(service.and_then(|service| {
-        Some((
-            service.namespace?,
-            stand_in::server_service(&service.name?).to_owned(),
-        ))
-    }))
+/// The namespace and name of drydock-apiserver's Service. `None` if there is no `APIService`.
+type ServerService = Option<(String, String)>;
+
+/// What a prediction needs to know about the installation.
+pub(crate) struct Installation {
+    /// Whether there is known to be no `APIService`, as in standalone mode, which has no real cluster.
+    pub(crate) is_standalone: bool,
+    pub(crate) namespace: String,
+    pub(crate) liveness: ControllerLiveness,
+    pub(crate) bridge: BridgeStatus,
+    pub(crate) settings: Settings,
+    /// See [`own_pods`].
+    pub(crate) own_pods: Result<Vec<Pod>, Error>,
 }
 
-/// Whether Drydock's API, which is known to respond, has no `APIService`. That is standalone mode, without a real cluster.
-pub(crate) async fn is_standalone(session: &Session) -> bool {
-    matches!(session.find::<APIService>(None, API_SERVICE).await, Ok(None))
+/// Reads the installation, and each of its objects once.
+pub(crate) async fn read(session: &Session, clock: &dyn Clock) -> Installation {
+    let api_service = session.find(None, API_SERVICE).await;
+    let (is_standalone, service) = (matches!(api_service, Ok(None)), api_service.map(service_of));
+    let candidates = candidates(&service);
+    let (found, webhook, own_pods) = tokio::join!(
+        Box::pin(Controller::find(session, &candidates)),
+        Box::pin(session.find::<ValidatingWebhookConfiguration>(None, WEBHOOK)),
+        Box::pin(async { pods_behind(session, service?).await }),
+    );
+    let (lease, now) = (found.lease(), session.cluster_time(clock));
+    let webhook = webhook.map(|found| found?.webhooks?.into_iter().next());
+    Installation {
+        is_standalone,
+        liveness: match &found.lease {
+            Ok(Some(_)) => ControllerLiveness::of(lease, &found.pods, now),
+            _ if candidates.are_guesses => unknown_liveness(),
+            Ok(None) => ControllerLiveness::of(None, &found.pods, now),
+            Err(error) => ControllerLiveness::Unknown(error.to_string()),
+        },
+        bridge: BridgeStatus::of(&found.namespace, &found.pods, lease, webhook),
+        settings: found.settings(),
+        namespace: found.namespace,
+        own_pods,
+    }
 }
 
-/// The `SubjectAccessReview` that asks whether a service account has a permission.
-pub(crate) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
-    let user = format!("system:serviceaccount:{namespace}:{name}");
-    let groups = [
-        "system:authenticated",
-        "system:serviceaccounts",
-        &format!("system:serviceaccounts:{namespace}"),
-    ];
-    json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}})
+/// Only the settings of [`read`].
+pub(crate) async fn settings(session: &Session) -> Settings {
+    let candidates = candidates(&service(session).await);
+    Box::pin(Controller::find(session, &candidates)).await.settings()
 }
 
-/// Whether Drydock's controller is running, judged by its Lease.
+/// Only the liveness of [`read`], in fewer calls, for the commands that poll it.
 pub(crate) async fn controller(session: &Session, clock: &dyn Clock) -> ControllerLiveness {
-    let guesses: &[&str] = match service(session).await {
-        Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
-        // There is no `APIService`, as in standalone mode (without a real cluster), where the Lease may be in `default`.
-        Ok(None) => &["default", DEFAULT_NAMESPACE],
-        Err(_) => &[DEFAULT_NAMESPACE],
-    };
-    // Judge the controller only by a Lease that exists: one that is missing in a guessed namespace proves nothing.
-    for namespace in guesses {
-        if let Ok(Some(_)) = lease(session, namespace).await {
+    let candidates = candidates(&service(session).await);
+    for namespace in [&candidates.first].into_iter().chain(&candidates.second) {
+        if !candidates.are_guesses || matches!(lease(session, namespace).await, Ok(Some(_))) {
             return controller_in(session, namespace, clock).await;
         }
     }
+    unknown_liveness()
+}
+
+/// A Lease that is missing in a guessed namespace proves nothing.
+fn unknown_liveness() -> ControllerLiveness {
     ControllerLiveness::Unknown("its Lease cannot be read".to_owned())
+}
+
+/// The namespaces in which Drydock may be installed.
+struct Candidates {
+    first: String,
+    second: Option<String>,
+    are_guesses: bool,
+}
+
+fn candidates(service: &Result<ServerService, Error>) -> Candidates {
+    let known = service.as_ref().ok().and_then(Option::as_ref);
+    Candidates {
+        first: known
+            .map_or(DEFAULT_NAMESPACE, |(namespace, _)| namespace)
+            .to_owned(),
+        // Only for standalone mode. In a cluster, a tenant could create a Lease there.
+        second: matches!(service, Ok(None)).then(|| "default".to_owned()),
+        are_guesses: known.is_none(),
+    }
+}
+
+/// The objects of the controller that is installed in `namespace`.
+struct Controller {
+    namespace: String,
+    /// Empty if they cannot be listed.
+    pods: Vec<Pod>,
+    lease: Result<Option<Lease>, Error>,
+}
+
+impl Controller {
+    async fn find(session: &Session, candidates: &Candidates) -> Self {
+        let first = Self::read(session, &candidates.first).await;
+        let Some(second) = candidates.second.as_ref().filter(|_| first.lease().is_none()) else {
+            return first;
+        };
+        let second = Self::read(session, second).await;
+        if second.lease().is_some() { second } else { first }
+    }
+
+    async fn read(session: &Session, namespace: &str) -> Self {
+        // Few installations move the Lease, so read it from the usual namespace while the pods are being listed.
+        let (pods, mut found) = tokio::join!(
+            Box::pin(controller_pods(session, namespace)),
+            Box::pin(lease(session, namespace))
+        );
+        let pods = pods.unwrap_or_default();
+        let moved = lease_namespace(&pods, namespace);
+        if moved != namespace {
+            found = Box::pin(lease(session, moved)).await;
+        }
+        Self {
+            namespace: namespace.to_owned(),
+            pods,
+            lease: found,
+        }
+    }
+
+    fn lease(&self) -> Option<&Lease> {
+        self.lease.as_ref().ok()?.as_ref()
+    }
+
+    fn settings(&self) -> Settings {
+        let published = self
+            .lease()
+            .and_then(|lease| Settings::published(&lease.metadata));
+        published.unwrap_or_else(Settings::assumed)
+    }
+}
+
+/// Reads the `APIService`.
+pub(crate) async fn service(session: &Session) -> Result<ServerService, Error> {
+    session.find(None, API_SERVICE).await.map(service_of)
+}
+
+fn service_of(api_service: Option<APIService>) -> ServerService {
+    let service = api_service?.spec?.service?;
+    Some((
+        service.namespace?,
+        stand_in::server_service(&service.name?).to_owned(),
+    ))
 }
 
 /// Whether the controller that is installed in this namespace is running, judged by its Lease.
@@ -109,114 +202,39 @@ async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>,
         .await
 }
 
-/// Whether evictions by other programs, such as `kubectl drain`, reach the bridge.
-pub(crate) enum BridgeStatus {
-    Off,
-    /// kube-apiserver sends evictions to the bridge in the namespaces that this selector matches.
-    On(Selector),
-    /// The controller's self-test has found that kube-apiserver does not reach the bridge. The selector is that of the webhook, if
-    /// the webhook can be read.
-    Unreachable(BridgeFailure, Option<Selector>),
-    Unknown,
-}
-
-impl BridgeStatus {
-    /// Takes out a failure that proves nothing, because the webhook is known not to select the self-test's namespace.
-    pub(crate) fn without_misplaced_failure(self, facts: &ClusterFacts) -> (Self, Option<BridgeFailure>) {
-        let excludes = |selector: &Selector, name: &str| {
-            let is_known = facts.namespaces.contains_key(name) || is_by_name(selector);
-            is_known && !selector.matches(|key| facts.namespace_label(name, key))
-        };
-        match self {
-            Self::Unreachable(failure, Some(selector)) if excludes(&selector, &failure.namespace) => {
-                (Self::On(selector), Some(failure))
-            }
-            other => (other, None),
-        }
-    }
-}
-
-/// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration.
-/// Few users have permission to read that configuration. Without that permission, the result is inferred from the pods' flags.
-pub(crate) async fn bridge(session: &Session) -> BridgeStatus {
-    let installed_in = service(session).await.ok().flatten();
-    let installed_in = installed_in.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
-    let pods = controller_pods(session, &installed_in).await.unwrap_or_default();
-    let is_served = pods
-        .iter()
-        .any(|pod| pod_fields::is_ready(pod) && components::flag(pod, "--eviction-bridge") == Some("true"));
-    if !pods.is_empty() && !is_served {
-        return BridgeStatus::Off;
-    }
-    let (lease, webhook) = tokio::join!(
-        Box::pin(lease(session, lease_namespace(&pods, &installed_in))),
-        Box::pin(session.find::<ValidatingWebhookConfiguration>(None, WEBHOOK)),
-    );
-    let webhook = webhook.map(|found| found?.webhooks?.into_iter().next());
-    if let Some(failure) = lease.ok().flatten().as_ref().and_then(BridgeFailure::of) {
-        let namespaces = webhook
-            .ok()
-            .flatten()
-            .map(|one| one.namespace_selector.unwrap_or_default());
-        let selector = namespaces.and_then(|namespaces| Selector::try_from(&namespaces).ok());
-        return BridgeStatus::Unreachable(failure, selector);
-    }
-    let namespaces = match webhook {
-        Ok(Some(one))
-            if AdmissionWebhook::EVICTIONS
-                .secret_path(&one.client_config)
-                .is_some() =>
-        {
-            one.namespace_selector.unwrap_or_default()
-        }
-        // The controller rejects the calls of a webhook without a secret.
-        Ok(_) => return BridgeStatus::Off,
-        // The webhook configuration cannot be read, so assume the chart's default selector.
-        Err(_) if is_served => LabelSelector {
-            match_expressions: Some(vec![LabelSelectorRequirement {
-                key: NAMESPACE_LABEL.to_owned(),
-                operator: "NotIn".to_owned(),
-                values: Some(vec![installed_in]),
-            }]),
-            match_labels: None,
-        },
-        Err(_) => return BridgeStatus::Unknown,
-    };
-    Selector::try_from(&namespaces).map_or(BridgeStatus::Unknown, BridgeStatus::On)
-}
-
-/// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node. The leading controller
-/// publishes the value on its Lease. `None` if the value is not published, or the Lease cannot be read.
-pub(crate) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting> {
-    let own = service(session).await.ok().flatten();
-    let namespace = own.as_ref().map_or(DEFAULT_NAMESPACE, |(namespace, _)| namespace);
-    let annotations = controller_lease(session, namespace).await?.metadata.annotations?;
-    annotations.get(DEADLINE_ANNOTATION)?.parse().ok()
-}
-
-/// The controller's Lease, from the namespace that [`lease_namespace`] returns. `None` if the Lease is missing or cannot be read.
-pub(crate) async fn controller_lease(session: &Session, installed_in: &str) -> Option<Lease> {
-    // Few installations move the Lease, so read it from the usual namespace while the pods are being listed.
-    let (pods, usual) = tokio::join!(
-        Box::pin(controller_pods(session, installed_in)),
-        Box::pin(lease(session, installed_in))
-    );
-    let pods = pods.unwrap_or_default();
-    let namespace = lease_namespace(&pods, installed_in);
-    if namespace == installed_in {
-        return usual.ok()?;
-    }
-    Box::pin(lease(session, namespace)).await.ok()?
-}
-
 pub(crate) async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
     session.find(Some(namespace), CONTROLLER).await
+}
+
+/// The list of a Helm release whose `APIServices` were deleted in an emergency. Empty if there is known to be no such release,
+/// and `None` if that is unknown.
+pub(crate) async fn leftover_list(session: &Session) -> Option<WorkloadList> {
+    let named = ListParams::default().fields(&format!("metadata.name={CONTROLLER}"));
+    let (usual, all) = tokio::join!(
+        Box::pin(lease(session, DEFAULT_NAMESPACE)),
+        Box::pin(session.list_as::<Lease, Value>(None, &named)),
+    );
+    if let Some(lease) = usual.ok()? {
+        return Settings::published(&lease.metadata)
+            .map_or(Some(WorkloadList::default()), |left| left.surge_workloads);
+    }
+    // A Lease in another namespace may be that of a release, or a tenant's. So its entries are neither adopted nor dropped.
+    let has_entries = |lease: &Value| {
+        let annotations = lease.pointer("/metadata/annotations");
+        let list = annotations.and_then(|all| all.get(WORKLOADS_ANNOTATION)?.as_str());
+        list.is_some_and(|list| !list.is_empty())
+    };
+    (!all.ok()?.iter().any(has_entries)).then(WorkloadList::default)
 }
 
 /// Drydock's own pods. If drydock-apiserver stores in etcd, which it finds by DNS, the pods of the cluster's DNS count too.
 /// Finished pods are left out.
 pub(crate) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
-    let Some((namespace, name)) = service(session).await? else {
+    pods_behind(session, service(session).await?).await
+}
+
+async fn pods_behind(session: &Session, service: ServerService) -> Result<Vec<Pod>, Error> {
+    let Some((namespace, name)) = service else {
         return Ok(Vec::new());
     };
     let found: Option<Service> = session.find(Some(&namespace), &name).await?;
@@ -243,6 +261,17 @@ pub(crate) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     Ok(own)
 }
 
+/// The `SubjectAccessReview` that asks whether a service account has a permission.
+pub(crate) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
+    let user = format!("system:serviceaccount:{namespace}:{name}");
+    let groups = [
+        "system:authenticated",
+        "system:serviceaccounts",
+        &format!("system:serviceaccounts:{namespace}"),
+    ];
+    json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}})
+}
+
 pub(crate) fn warn_if_stale(session: &Session, controller: &ControllerLiveness) {
     if let ControllerLiveness::Down(why) = controller {
         let doctor = session.for_same_cluster(DOCTOR);
@@ -252,10 +281,13 @@ pub(crate) fn warn_if_stale(session: &Session, controller: &ControllerLiveness) 
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::surge::{MODE_ANNOTATION, SurgeMode};
+    use drydock_drain::node_drain::DeadlineSetting;
+    use drydock_drain::settings::{DEADLINE_ANNOTATION, MODE_ANNOTATION};
+    use drydock_drain::surge::SurgeMode;
+    use drydock_drain::webhooks::AdmissionWebhook;
+    use drydock_machinery::clock::SystemClock;
 
     use super::*;
-    use crate::cluster::tolerant_reader::TolerantReader;
     use crate::testing::mock;
 
     #[tokio::test]
@@ -276,7 +308,7 @@ mod tests {
                     (404, json!({"code": 404, "message": "not found"}))
                 }
             });
-            let status = Box::pin(bridge(&session)).await;
+            let status = Box::pin(read(&session, &SystemClock)).await.bridge;
             assert_eq!(matches!(status, BridgeStatus::On(_)), is_on);
         }
     }
@@ -299,11 +331,10 @@ mod tests {
                 (404, json!({"code": 404, "message": "not found"}))
             }
         });
+        let found = Box::pin(settings(&session)).await;
         assert_eq!(
-            Box::pin(bridge_deadline(&session)).await,
-            Some(DeadlineSetting::Auto)
+            (found.surge, found.bridge_deadline),
+            (SurgeMode::Off, Some(DeadlineSetting::Auto))
         );
-        let read = TolerantReader::new(&session);
-        assert_eq!(Box::pin(read.controller_settings()).await.0, SurgeMode::Off);
     }
 }

@@ -10,6 +10,7 @@ use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::pods::pod_fields;
+use drydock_drain::text::hints::DOCTOR;
 use drydock_drain::text::plain_names;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
@@ -24,7 +25,6 @@ use crate::error::Error;
 use crate::output::abridged;
 use crate::terminal::{note, printable};
 use crate::wait::{Poller, REPEAT};
-use drydock_drain::text::hints::DOCTOR;
 
 /// How long the controller may take to cordon or release a node.
 const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);

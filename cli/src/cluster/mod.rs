@@ -2,12 +2,14 @@
 
 pub(crate) mod cordon;
 pub(crate) mod explain;
+pub(crate) mod facts;
 pub(crate) mod history;
 pub(crate) mod installation;
 pub(crate) mod intercepted;
 pub(crate) mod maintenance;
 pub(crate) mod other_blockers;
 pub(crate) mod other_drains;
+pub(crate) mod predictions;
 pub(crate) mod read;
 pub(crate) mod rollouts;
 pub(crate) mod tolerant_reader;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_drain::budgets::{self, EvictionHealth};
 use drydock_drain::pods::pod_fields;
 use jiff::Timestamp;
@@ -18,7 +19,6 @@ use crate::error::Error;
 use crate::views::other_drains::OtherBlockers;
 use crate::views::progress::DrainBlocker;
 use crate::views::standing::Standing;
-use drydock_analysis::installation::liveness::ControllerLiveness;
 
 /// Callers poll this, so it reads only the first [`FEW_NODES`] of `nodes`, and explains only the pods whose PDBs are closed.
 /// `cached_nodes` has all nodes of the cluster, or is empty.

@@ -25,7 +25,7 @@ pub(crate) async fn report(
     if names.is_empty() {
         return None;
     }
-    let deadline = Box::pin(installation::bridge_deadline(session)).await;
+    let deadline = Box::pin(installation::settings(session)).await.bridge_deadline;
     let terminating = Box::pin(are_pods_terminating(session, &names)).await;
     let lines = |node: &Node| {
         let pods = terminating.as_ref().zip(node.metadata.name.as_ref());

@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use drydock_analysis::trim;
+use drydock_analysis::node_state::is_active_on;
+use drydock_analysis::{restored, trim};
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
 use drydock_drain::hooks::{ExpressionBudget, wait_hooks};
 use drydock_drain::maintenance::maintenance_nodes::MaintenanceNodes;
@@ -22,8 +23,6 @@ use crate::connection::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::terminal::note;
 use crate::views::other_drains::{PodsLeft, has_to_leave};
-use drydock_analysis::node_state::is_active_on;
-use drydock_analysis::restored;
 
 /// For up to this many nodes, pods are listed node by node. For more, all pods of the cluster are listed at once.
 pub(crate) const FEW_NODES: usize = 20;

@@ -1,18 +1,15 @@
 //! Reads objects for reports such as those of `check`, `preflight` and `explain`. A forbidden list does not fail the report, but
 //! is recorded so that the report can mention it.
-//!
-//! A surge starts a pod's replacement before the eviction. The controller's `--surge` says which pods get one.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use drydock_analysis::installation::components::WEBHOOK;
 use drydock_analysis::preflight::Webhook;
 use drydock_analysis::trim;
 use drydock_analysis::workloads::{WorkloadSummary, Workloads};
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::pods::scheduling_gate::LEASE_ANNOTATION;
-use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode, WorkloadList};
+use drydock_drain::surge::ArgoRollout;
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
@@ -22,14 +19,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use serde::Deserialize;
 
-use super::installation;
 use crate::connection::api::{ApiKind, Session, is_served};
 use crate::connection::concurrent::try_flat;
 use crate::error::Error;
-use crate::output::abridged;
-use crate::terminal::note;
 use crate::views::unread::{UnreadReason, UnreadResource, UnreadResources};
-use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, WEBHOOK};
 
 /// If a report on part of the cluster needs at most this many namespaces, the objects of each are listed separately.
 const FEW_NAMESPACES: usize = 10;
@@ -48,12 +41,6 @@ pub(crate) struct TolerantReader<'a> {
     /// Whether the report is about all pods of a live cluster (not a dump). A cluster-wide list then saves round trips, and
     /// returns little that the report does not need.
     pub(crate) covers_cluster: bool,
-    /// Whether `--surge` could not be read, so that the chart's defaults were assumed.
-    pub(crate) is_surge_assumed: Cell<bool>,
-    /// The leading controller's `--surge-timeout`. Set by `controller_settings`.
-    pub(crate) surge_timeout: Cell<Option<Duration>>,
-    /// The leading controller's `--surge-workloads`, if it is known. `controller_settings` keeps a list that is set already.
-    pub(crate) surge_workloads: RefCell<Option<WorkloadList>>,
 }
 
 impl<'a> TolerantReader<'a> {
@@ -62,9 +49,6 @@ impl<'a> TolerantReader<'a> {
             session,
             unread: RefCell::default(),
             covers_cluster: false,
-            is_surge_assumed: Cell::new(false),
-            surge_timeout: Cell::new(None),
-            surge_workloads: RefCell::default(),
         }
     }
 
@@ -216,62 +200,6 @@ impl<'a> TolerantReader<'a> {
             // The cluster has no Argo Rollouts, or discovery has failed. Do not record that as a failed read: if a pod's Rollout
             // is unknown, the prediction for that pod says so.
             Ok(_) | Err(_) => Ok(Vec::new()),
-        }
-    }
-
-    /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease. If they
-    /// cannot be read, assumes the chart's defaults.
-    pub(crate) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
-        let service = installation::service(self.session).await.ok().flatten();
-        // If Drydock's namespace is unknown, also try `default`, where standalone mode may keep the controller's Lease.
-        let guesses = service
-            .as_ref()
-            .map_or(vec![DEFAULT_NAMESPACE, "default"], |(namespace, _)| {
-                vec![namespace.as_str()]
-            });
-        for namespace in guesses {
-            if let Some(lease) = installation::controller_lease(self.session, namespace).await
-                && let Some(mode) = SurgeMode::published(&lease.metadata)
-            {
-                self.surge_timeout
-                    .set(surge::timeout(&lease.metadata).ok().flatten());
-                self.set_surge_workloads(WorkloadList::published(&lease.metadata));
-                let annotations = lease.metadata.annotations.unwrap_or_default();
-                let is_on = |key: &str| annotations.get(key).is_some_and(|on| on == "true");
-                return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));
-            }
-        }
-        self.is_surge_assumed.set(true);
-        self.unread().explain(
-            "the controller's --surge",
-            format!("assuming {}", SurgeMode::Annotated),
-        );
-        self.set_surge_workloads(None);
-        (SurgeMode::Annotated, false, true)
-    }
-
-    pub(crate) fn surge_workloads(&self) -> Option<WorkloadList> {
-        self.surge_workloads.borrow().clone()
-    }
-
-    /// Sets the installed list, unless another has taken its place. `None` means that it cannot be read.
-    pub(crate) fn set_surge_workloads(&self, installed: Option<WorkloadList>) {
-        let mut list = self.surge_workloads.borrow_mut();
-        if let Some((own, installed)) = list.as_ref().zip(installed.as_ref()) {
-            let kept: BTreeSet<_> = own.entries().iter().collect();
-            let mut dropped = installed.entries().to_vec();
-            dropped.retain(|entry| !kept.contains(entry));
-            if !dropped.is_empty() {
-                note(&format!(
-                    "Warning: an upgrade with these values removes from surge.workloads: {}.",
-                    abridged(&dropped)
-                ));
-            }
-        }
-        *list = list.take().or(installed);
-        if list.is_none() {
-            self.unread()
-                .explain("the chart's surge.workloads", "assuming no entries");
         }
     }
 }

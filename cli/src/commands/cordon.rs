@@ -1,5 +1,6 @@
 //! `cordon` and `uncordon`, which behave like kubectl's. A *maintenance* is a NodeMaintenance.
 
+use drydock_analysis::node_state;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::text::hints::BEFORE_RELEASE;
 use drydock_machinery::clock::Clock;
@@ -13,7 +14,6 @@ use crate::cluster::maintenance::{self, is_active};
 use crate::cluster::{other_drains, read, working_jobs};
 use crate::connection::api::{DryRun, Session};
 use crate::error::Error;
-use drydock_analysis::node_state;
 
 pub(super) async fn cordon(session: &Session, flags: &CordonFlags, reason: &str) -> Result<(), Error> {
     cordon_all(session, &flags.nodes, reason).await?;

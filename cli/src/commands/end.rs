@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::node_state;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::node_drain::{OtherDrain, drainer_name, is_drained_by_other};
 use drydock_machinery::clock::Clock;
@@ -10,8 +11,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::json;
 
-use crate::args::selectors;
-use crate::args::{EndFlags, maintenance_name, node_name};
+use crate::args::{EndFlags, maintenance_name, node_name, selectors};
 use crate::cluster::maintenance::{self, confined_to, explain_deleted_node, is_active};
 use crate::cluster::{other_drains, read, working_jobs};
 use crate::connection::api::Session;
@@ -20,7 +20,6 @@ use crate::error::Error;
 use crate::follow::{DrainGoal, follow};
 use crate::output::{abridged, list, print_as_or};
 use crate::terminal::{note, printable};
-use drydock_analysis::node_state;
 
 /// What the arguments or the selector stand for.
 #[derive(Default)]

@@ -5,15 +5,13 @@ use std::time::Duration;
 use drydock_analysis::explain::{Explanation, PodEvictionState, why_not_cancelable};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::requester::Requester;
-use drydock_connect::objects::Api;
-use drydock_connect::objects::repairing_client;
+use drydock_connect::objects::{Api, repairing_client};
 use drydock_drain::pods::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::args::pod_name;
-use crate::args::{EvictFlags, Format};
+use crate::args::{EvictFlags, Format, pod_name};
 use crate::cluster::explain::{explain_one, one_line};
 use crate::cluster::installation;
 use crate::connection::api::Session;

@@ -17,8 +17,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use crate::args::pod_name;
-use crate::args::{Format, PodFlags};
+use crate::args::{Format, PodFlags, pod_name};
+use crate::cluster::installation;
 use crate::cluster::tolerant_reader::TolerantReader;
 use crate::connection::api::Session;
 use crate::error::Error;
@@ -95,11 +95,11 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     if pod_fields::workload(pod).is_some() {
         let (workloads, settings) = tokio::join!(
             Box::pin(read.workloads(&namespaces)),
-            Box::pin(read.controller_settings())
+            Box::pin(installation::settings(session))
         );
         facts.workloads = workloads?;
-        (facts.surge, _, facts.surges_rollouts) = settings;
-        facts.surge_workloads = read.surge_workloads().unwrap_or_default();
+        read.unread().add_guesses(&settings);
+        facts.settings = settings;
     }
     // An interceptor's last heartbeat may be in any request, so list the requests of all namespaces. If that is forbidden, list
     // those of the pod's namespace.

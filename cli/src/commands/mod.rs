@@ -1,7 +1,7 @@
 //! Runs the plugin's commands. Each submodule is a command, or a pair of them. In a folder, `mod.rs` runs the command.
 //! No command imports another.
 
-pub(crate) mod check;
+mod check;
 pub(crate) mod completion;
 mod cordon;
 mod doctor;

@@ -6,6 +6,7 @@
 
 use std::slice::from_ref;
 
+use drydock_analysis::node_state;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::autoscalers::scale_down;
 use drydock_drain::maintenance::node_record;
@@ -27,7 +28,6 @@ use crate::connection::api::{Session, merged, typed};
 use crate::error::Error;
 use crate::output::print_step;
 use crate::terminal::{note, printable, quoted};
-use drydock_analysis::node_state;
 
 /// How many times a write is tried if it conflicts with other writers.
 const MAX_ATTEMPTS: u32 = 10;

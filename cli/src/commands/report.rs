@@ -1,5 +1,15 @@
 //! `report`: shows what past drains did to workloads. It needs only built-in Kubernetes APIs, so it works while Drydock is down.
 
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{Counts, NodeRollout};
+use drydock_drain::history::RETENTION;
+use drydock_machinery::clock::Clock;
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::{Namespace, Node};
+use serde::Serialize;
+
 use crate::args::{Format, ReportFlags};
 use crate::cluster::history::{of_reading, read_current};
 use crate::connection::api::Session;
@@ -8,14 +18,6 @@ use crate::output::print_as_or;
 use crate::terminal::{Terminal, printable};
 use crate::views::report::{Report, ReportSubject, text};
 use crate::wait::interrupt::within;
-use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout::{Counts, NodeRollout};
-use drydock_drain::history::RETENTION;
-use drydock_machinery::clock::Clock;
-use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::{Namespace, Node};
-use serde::Serialize;
-use std::time::Duration;
 
 /// The timeout for reading a rollout, since the report has to work while Drydock's server is down.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, Stage};
@@ -22,8 +23,7 @@ use kube::api::ListParams;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::args::maintenance_name;
-use crate::args::{Format, StatusFlags};
+use crate::args::{Format, StatusFlags, maintenance_name};
 use crate::cluster::history::store_loss;
 use crate::cluster::installation;
 use crate::cluster::installation::warn_if_stale;
@@ -44,7 +44,6 @@ use crate::views::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, scr
 use crate::views::standing::Standing;
 use crate::views::table::table;
 use crate::wait::repeat::{WatchState, repeat};
-use drydock_analysis::installation::liveness::ControllerLiveness;
 
 /// A screen height that no output reaches, so that the height does not limit the output.
 const ALL_ROWS: usize = 100_000;
@@ -263,7 +262,7 @@ async fn other_drains(session: &Session, nodes: Vec<Node>, clock: &dyn Clock) ->
         }
         standings.extend(blockers.pods.into_iter().map(|one| (one.pod, Standing::Blocked)));
     }
-    let deadline = installation::bridge_deadline(session).await;
+    let deadline = installation::settings(session).await.bridge_deadline;
     let by_name: BTreeMap<String, &Node> = nodes.iter().map(|node| (node.name_any(), node)).collect();
     let is_blocked = |pod: &String| standings.get(pod) == Some(&Standing::Blocked);
     let line = |name: &String| {

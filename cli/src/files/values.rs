@@ -1,80 +1,47 @@
-//! The values of Drydock's chart that opt workloads in to surges: `--values` reads them, and `-o values` prints them.
+//! The values of Drydock's chart: `--values` reads them, and `-o values` prints those that opt workloads in to surges.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use drydock_analysis::installation::bridge::InstallationState;
+use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
 use drydock_analysis::preflight::check::{UpgradeOutcome, WorkloadPrediction};
 use drydock_connect::file;
-use drydock_drain::surge::{SurgeMode, WorkloadList};
+use drydock_drain::settings::Settings;
 use drydock_machinery::codec::yaml;
 use serde_json::Value;
 
 use crate::args::CheckFlags;
 use crate::error::Error;
 use crate::terminal::{note, printable, quoted};
-use crate::views::forecast::{Forecast, InstallationState};
-use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
+use crate::views::forecast::Forecast;
 
-/// What a values file sets. Helm keeps the installed value of each field that is `None`.
-#[derive(Debug, Default)]
-pub(crate) struct ChosenValues {
-    pub(crate) workloads: Option<WorkloadList>,
-    pub(crate) mode: Option<SurgeMode>,
-    pub(crate) argo_rollouts: Option<bool>,
-    pub(crate) is_bridge_off: bool,
-    pub(crate) unbridged_namespaces: Vec<String>,
+/// The file of `--values`, if there is one.
+pub(crate) fn of_flags(flags: &CheckFlags) -> Result<Option<Value>, Error> {
+    flags.values.as_deref().map(read).transpose()
 }
 
-/// The values of `--values`. Without that flag, nothing is set.
-pub(crate) fn chosen(flags: &CheckFlags) -> Result<ChosenValues, Error> {
-    let values = flags.values.as_deref().map(read).transpose()?;
-    Ok(values.unwrap_or_default())
-}
-
-pub(crate) fn read(path: &Path) -> Result<ChosenValues, Error> {
+/// Reads a values file, and checks the values that a prediction uses.
+pub(crate) fn read(path: &Path) -> Result<Value, Error> {
     let what = format!("the values file {}", printable(&path.display().to_string()));
     let text = file::read_text(path).map_err(|error| Error::io(&what, error))?;
-    let values =
-        parse(&text).map_err(|why| Error::Usage(format!("{what} is invalid: {}", printable(&why))))?;
-    if values.workloads.is_none() {
+    let invalid =
+        |why: &dyn ToString| Error::Usage(format!("{what} is invalid: {}", printable(&why.to_string())));
+    let decoded = yaml::decode(text.as_bytes()).map_err(|error| invalid(&error))?;
+    if let Some(duplicate) = decoded.duplicates.first() {
+        return Err(invalid(duplicate));
+    }
+    Settings::default()
+        .with_values(&decoded.value)
+        .map_err(|error| invalid(&error))?;
+    if !sets_workloads(&decoded.value) {
         note(&format!("Warning: {what} does not set surge.workloads."));
     }
-    Ok(values)
+    Ok(decoded.value)
 }
 
-fn parse(text: &str) -> Result<ChosenValues, String> {
-    let decoded = yaml::decode(text.as_bytes()).map_err(|error| error.to_string())?;
-    if let Some(duplicate) = decoded.duplicates.first() {
-        return Err(duplicate.to_string());
-    }
-    let field = |name: &str| decoded.value.get("surge")?.get(name);
-    let mode = field("mode")
-        .filter(|mode| !mode.is_null())
-        .map(|mode| match mode {
-            // YAML reads a bare `off` as false.
-            Value::Bool(false) => Some(SurgeMode::Off),
-            _ => mode.as_str()?.parse().ok(),
-        });
-    let bridge = |name: &str| decoded.value.get("bridge")?.get(name);
-    let excluded = bridge("excludedNamespaces")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
-    Ok(ChosenValues {
-        is_bridge_off: bridge("mode").is_some_and(|mode| *mode == "off" || mode.as_bool() == Some(false)),
-        unbridged_namespaces: excluded.filter_map(Value::as_str).map(str::to_owned).collect(),
-        workloads: field("workloads").map(workload_list).transpose()?,
-        mode: mode
-            .map(|mode| mode.ok_or("surge.mode must be annotated, all or off"))
-            .transpose()?,
-        argo_rollouts: field("argoRollouts").and_then(Value::as_bool),
-    })
-}
-
-fn workload_list(list: &Value) -> Result<WorkloadList, String> {
-    let entries: Option<Vec<String>> = serde_json::from_value(list.clone())
-        .map_err(|_| "surge.workloads must be a list of NAMESPACE/NAME".to_owned())?;
-    WorkloadList::new(entries.unwrap_or_default()).map_err(|error| format!("in surge.workloads, {error}"))
+pub(crate) fn sets_workloads(values: &Value) -> bool {
+    values.pointer("/surge/workloads").is_some()
 }
 
 /// The command that prints the values for the same input and scope.

@@ -297,6 +297,7 @@ mod tests {
             remedy: None,
             doubt: None,
             surge_change: None,
+            objection: None,
             outlasts_deadline: false,
         };
         let nodes = ["a", "b"]

@@ -9,12 +9,12 @@ pub(crate) mod repeat;
 use std::mem;
 use std::time::Duration;
 
+use drydock_drain::text::hints::DOCTOR;
 use tokio::time::Instant;
 
 use crate::connection::api::Session;
 use crate::error::Error;
 use crate::terminal::note;
-use drydock_drain::text::hints::DOCTOR;
 
 /// How long a wait tolerates a cluster that rejects its calls, or a login that fails.
 const TOLERANCE: Duration = Duration::from_mins(5);

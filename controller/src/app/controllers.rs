@@ -1,5 +1,7 @@
 //! The list of controllers.
 
+use drydock_drain::settings::Settings;
+
 use crate::registry::{InvalidFlag, Register, Registry};
 use crate::{controllers, integrations, interceptors};
 
@@ -18,6 +20,9 @@ macro_rules! list {
             }
 
             fn register(self, registry: &mut Registry) {
+                for (key, value) in self.settings().annotations() {
+                    registry.lease_annotation(key, value);
+                }
                 $(self.$name.register(registry);)*
             }
         }
@@ -42,4 +47,15 @@ list! {
     // Register the descheduler integration after the bridge (our eviction webhook), because the default of one of its flags
     // depends on whether the bridge is on.
     descheduler: integrations::descheduler::register::Flags,
+}
+
+impl Controllers {
+    /// The flags that the plugin needs for its predictions.
+    fn settings(&self) -> Settings {
+        Settings {
+            has_gate: self.daemonset_gate.daemonset_gate,
+            bridge_deadline: self.bridge.deadline(),
+            ..self.workloads.settings()
+        }
+    }
 }

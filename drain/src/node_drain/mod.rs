@@ -32,14 +32,11 @@ use self::drainers::{
     AWS_NOTICE, AWS_NOTICE_TAINT, AZURE_NOTICE, DRAINERS, DRYDOCK, DrainSign, DrainerTimeout, UNKNOWN,
 };
 pub use self::node_claim::NodeClaim;
-pub use self::signs::is_drainer_taint;
 pub use self::signs::{
-    cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, preemption_condition,
+    cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, is_drainer_taint,
+    preemption_condition,
 };
 use crate::text::times::{is_far_future, timestamp};
-
-/// The annotation on the controller's Lease that publishes the bridge's [`DeadlineSetting`], if one is configured.
-pub const DEADLINE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-deadline";
 
 /// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

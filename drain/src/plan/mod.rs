@@ -15,12 +15,12 @@ use drydock_client::nodemaintenance::{
 use drydock_client::noderollout;
 use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
+pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
 use jiff::{SignedDuration, Timestamp};
+pub use protection::{OptionsOwner, Protection, undeclared_volumes};
 
 use crate::pods::PodProfile;
 pub use crate::pods::busy::DRAIN_LABEL;
-pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
-pub use protection::{OptionsOwner, Protection, undeclared_volumes};
 
 /// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,8 +14,6 @@ pub const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";
 ///
 /// The annotation takes effect if its value is `true` and the gate is in use.
 pub const DRAIN_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/drain";
-/// The annotation of the controller's Lease that says whether the leader uses the gate: `true` or `false`.
-pub const LEASE_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/daemonset-gate";
 /// The field selector of the pods that have no node, which includes all gated pods.
 pub const UNBOUND: &str = "spec.nodeName=";
 

@@ -7,9 +7,6 @@ use serde_json::Value;
 
 use crate::pods::owner::ReplicaSetOwner;
 
-/// The annotation of the controller's Lease that shows that the leader runs with `--surge-argo-rollouts`.
-pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-argo-rollouts";
-
 /// An Argo Rollout. Its CRD does not validate every field, so each field is parsed separately: one malformed Rollout must not
 /// fail the whole list.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -30,10 +30,9 @@ pub use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
 
-pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
+pub use self::argo::ArgoRollout;
 pub use self::blocking_pdb::{BlockingPdb, Peers};
-pub use self::constraints::Constraints;
-pub use self::constraints::HONOR_TAINTS;
+pub use self::constraints::{Constraints, HONOR_TAINTS};
 pub use self::counts::{ReplicaCounts, is_available};
 pub use self::deployment::{
     Deployment, NoSurgeReason, PodFacts, SIDE_EFFECTS_NOTICE, SurgeMethod, SurgeOptIn, TemplateFacts,
@@ -50,14 +49,14 @@ pub use self::serving::{
 };
 pub(crate) use self::settings::boolean_annotation;
 pub use self::settings::{
-    ALWAYS, DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION,
-    MaxSurge, SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION, UnknownSurgeMode, WORKLOAD_ANNOTATIONS,
-    is_named_on, max_surge, misplaced_annotations, opt_in, timeout,
+    ALWAYS, DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MaxSurge,
+    SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION, UnknownSurgeMode, WORKLOAD_ANNOTATIONS, is_named_on,
+    max_surge, misplaced_annotations, opt_in, timeout,
 };
 pub use self::startup::{StartupTimes, start_time};
 pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, is_start_failure};
-pub use self::workload_list::{InvalidWorkloadList, WORKLOADS_ANNOTATION, WorkloadList};
+pub use self::workload_list::{InvalidWorkloadList, WorkloadList};
 pub use crate::pods::owner::ReplicaSetOwner;

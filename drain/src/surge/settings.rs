@@ -24,8 +24,6 @@ pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
 /// The annotations that are read on a workload. Only the first is read on its pods too.
 pub const WORKLOAD_ANNOTATIONS: [&str; 3] = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION];
-/// The annotation in which the leading controller publishes its [`SurgeMode`] on its Lease.
-pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
 /// The default of `--surge-timeout`.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -48,13 +46,6 @@ pub enum SurgeMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be off, annotated or all")]
 pub struct UnknownSurgeMode;
-
-impl SurgeMode {
-    /// Reads the mode that the leading controller has published on its Lease.
-    pub fn published(lease: &ObjectMeta) -> Option<Self> {
-        annotation(lease, MODE_ANNOTATION)?.parse().ok()
-    }
-}
 
 impl FromStr for SurgeMode {
     type Err = UnknownSurgeMode;
@@ -100,6 +91,15 @@ impl MaxSurge {
         match self {
             Self::Pods(pods) => pods,
             Self::Percent(percent) => replicas.saturating_mul(percent).div_ceil(100),
+        }
+    }
+}
+
+impl fmt::Display for MaxSurge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pods(pods) => write!(f, "{pods}"),
+            Self::Percent(percent) => write!(f, "{percent}%"),
         }
     }
 }

@@ -7,11 +7,8 @@ use std::str::FromStr;
 use drydock_machinery::wildcard::{ANY, matches};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::metadata::annotation;
 use crate::text::names::truncated;
 
-/// The annotation in which the leading controller publishes its [`WorkloadList`] on its Lease. An empty list has none.
-pub const WORKLOADS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-workloads";
 /// The size limit of a list, with its commas. Linux limits an argument to 128 KiB, and Kubernetes the Lease's annotations to 256.
 const MAX_BYTES: usize = 100_000;
 
@@ -60,12 +57,6 @@ impl WorkloadList {
             names.entry(key(name)).or_default().push(position);
         }
         Ok(Self { entries, index })
-    }
-
-    /// Reads the list that the leading controller has published on its Lease. `None` if it is invalid.
-    pub fn published(lease: &ObjectMeta) -> Option<Self> {
-        let text = annotation(lease, WORKLOADS_ANNOTATION);
-        text.unwrap_or_default().parse().ok()
     }
 
     /// The entry for this workload alone. `None` for a name that Kubernetes does not allow, as a dump may have.

@@ -69,6 +69,17 @@ fn files_do_not_import_each_other_in_circles() {
 }
 
 #[test]
+fn no_command_of_the_plugin_imports_another_and_nothing_below_imports_one() {
+    let arrows = Crate::read(&root().join("cli/src")).arrows();
+    let between = between_children(&arrows, &["commands"]);
+    assert!(between.len() > 10, "{between:?}");
+    assert!(between.values().all(BTreeSet::is_empty), "{between:?}");
+    for (module, imports) in between_children(&arrows, &[]) {
+        assert!(!imports.contains("commands"), "{module}");
+    }
+}
+
+#[test]
 fn the_plugins_folder_of_commands_holds_only_commands() {
     let flags = fs::read_to_string(root().join("docs/reference/flags.md")).expect("the page can be read");
     let entries = fs::read_dir(root().join("cli/src/commands")).expect("the folder can be read");

@@ -34,7 +34,8 @@ use drydock_drain::maintenance::returned_nodes::returned_node;
 use drydock_drain::node_drain::{Attempts, deadlines};
 use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
-use drydock_drain::surge::{self, Detachment, MinReplicasRaise, WorkloadList, deletion_cost};
+use drydock_drain::settings::Settings;
+use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
@@ -542,8 +543,8 @@ fn the_steps_that_release_0_13_completed_have_succeeded_and_its_hooks_keep_their
 fn the_opt_ins_the_blocked_drain_and_the_history_of_release_0_13_are_read() -> Result<()> {
     let marks: Value = fixture("0.13.0", "marks.json")?;
     let lease: Lease = serde_json::from_value(marks["leases"][0].clone())?;
-    let listed = WorkloadList::published(&lease.metadata).context("the list of opt-ins")?;
-    assert_eq!(listed.entries(), ["shop/web", "team-*/*"]);
+    let settings = Settings::published(&lease.metadata).context("the settings")?;
+    assert_eq!(settings.listed().entries(), ["shop/web", "team-*/*"]);
 
     let node: Node = serde_json::from_value(marks["nodes"][1].clone())?;
     let attempts = &Attempts::all(&node, "2027-01-10T07:54:00Z".parse()?)["admin"];

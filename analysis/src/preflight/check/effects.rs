@@ -15,7 +15,6 @@ use k8s_openapi::api::core::v1::Pod;
 use super::accepted::{self, IGNORE_ANNOTATION};
 use super::assumptions::Assumption;
 use super::lost_pods::LostPods;
-use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
 use super::upgrade::{
     DrainerKind, EffectMessage, Outages, UpgradeEffect, UpgradeScenario, WorkloadPrediction,
 };
@@ -25,11 +24,9 @@ use crate::explain::is_drydock;
 use crate::preflight::cluster::IndexedCluster;
 use crate::preflight::finding::Severity::Warns;
 use crate::preflight::input::parsed_pod::ParsedPod;
-use crate::preflight::input::serving;
+use crate::preflight::outcomes::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
+use crate::preflight::outcomes::trials::Key;
 use crate::preflight::simulation::walk::PlanWalk;
-
-/// The namespace and name of a workload.
-type Key = (String, String);
 
 /// The pods that are not evicted because they block a drain. A pod that only may block comes with the cause of that doubt.
 struct Blockers<'a>(HashSet<(*const Pod, Option<&'a str>)>);
@@ -89,17 +86,10 @@ impl<'a> EffectCollector<'a> {
         }
     }
 
-    /// Prefers the workload's own name, of which a pod's owner may have only the beginning.
-    fn key(&self, pod: &Pod) -> Key {
-        let (namespace, name) = serving::key(pod);
-        let workload = self.cluster.facts.workloads.of(pod);
-        (namespace, workload.map_or(name, |one| one.name.clone()))
-    }
-
     /// Records which workloads a drain evicts, so that they are listed even without a finding.
     pub(crate) fn add_evicted(&mut self, walk: &PlanWalk<'_>) {
         for pod in walk.leaving.iter().filter(|pod| !pods::is_static(&pod.metadata)) {
-            self.all.entry(self.key(pod)).or_default();
+            self.all.entry(self.cluster.workload_key(pod)).or_default();
         }
     }
 
@@ -110,7 +100,7 @@ impl<'a> EffectCollector<'a> {
             if profile.has_empty_dir && profile.is(&PodType::Default) && !pod_fields::is_terminal(pod) {
                 let is_protected = rules.protections(&profile).any(|one| one == Protection::EmptyDir)
                     && self.cluster.interceptors.of(found).lift != ProtectionLift::Lifted;
-                *self.empty_dirs.entry(self.key(pod)).or_default() |= is_protected;
+                *self.empty_dirs.entry(self.cluster.workload_key(pod)).or_default() |= is_protected;
             }
         }
     }
@@ -119,7 +109,7 @@ impl<'a> EffectCollector<'a> {
     pub(crate) fn add_opt_ins(&mut self, pods: &[&ParsedPod]) {
         for found in pods {
             if let Some(Ok(source)) = self.cluster.facts.surge_opt_in(found) {
-                self.opt_ins.insert(self.key(&found.pod), source);
+                self.opt_ins.insert(self.cluster.workload_key(&found.pod), source);
             }
         }
     }
@@ -157,7 +147,7 @@ impl<'a> EffectCollector<'a> {
             let blockers = Blockers::among(&all);
             for judged in &all {
                 self.add_one(
-                    self.key(judged.pod),
+                    self.cluster.workload_key(judged.pod),
                     with,
                     judged.clone(),
                     blockers.prevent(judged),
@@ -250,6 +240,7 @@ impl<'a> EffectCollector<'a> {
             is_warning: judged.is_warning,
             is_behind_blocker,
             surge_change: finding.surge_change,
+            objection: finding.objection,
             is_of_drydock: is_drydock(pod),
             doubt: finding.doubt,
         };

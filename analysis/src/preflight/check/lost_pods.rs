@@ -10,7 +10,6 @@ use drydock_drain::text::names::truncated;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::outcome::{FindingOutcome, UpgradeOutcome};
 use crate::checks::Check;
 use crate::preflight::cluster::IndexedCluster;
 use crate::preflight::cluster::admission::ADMIT;
@@ -21,6 +20,7 @@ use crate::preflight::input::index::namespace;
 use crate::preflight::input::parsed_pod::ParsedPod;
 use crate::preflight::input::pod_summary::PackedPod;
 use crate::preflight::input::serving::{served_by, serving_workload};
+use crate::preflight::outcomes::outcome::{FindingOutcome, UpgradeOutcome};
 use crate::preflight::simulation::availability::LastingLoss;
 use crate::preflight::simulation::budget_advice::operator_that_may_relax;
 use crate::preflight::simulation::scheduler::{has_local_claim, is_tied_to_node};

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 
 use super::assumptions::Assumption;
-use super::outcome::UpgradeOutcome;
-use super::predict;
+use super::simulation::simulate;
 use super::upgrade::{
     DrainerKind, Proposal, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
 };
 use crate::checks::Check;
-use crate::preflight::finding::SurgeChange;
 use crate::preflight::input::facts::ClusterFacts;
-use crate::preflight::simulation::surge_advice::{self, Changes, Key, Objections, trial};
+use crate::preflight::outcomes::outcome::UpgradeOutcome;
+use crate::preflight::outcomes::trials::{Changes, Key, TrialFinding, Trials, lacks_opt_in, with_changes};
+use crate::surge_advice::SurgeChange;
 
 /// How often the upgrade is predicted again at most. Each round drops the workloads that an opt-in has not helped, which can
 /// change the room that is left for the others. One or two rounds are the rule.
@@ -25,67 +25,48 @@ const MAX_ROUNDS: usize = 5;
 type Proposals = BTreeMap<Key, Proposal>;
 
 /// Adds the advice to opt in to `present`, the prediction for `facts`. Unless that is for a NodeRollout, also proposes
-/// workloads, and adds the outcomes after their opt-ins. `facts` is unchanged afterwards.
-pub fn propose(
-    facts: &mut ClusterFacts,
+/// workloads, and adds the outcomes after their opt-ins.
+pub(crate) fn propose(
+    facts: &ClusterFacts,
     scenario: &UpgradeScenario,
     now: Timestamp,
     present: &mut UpgradePrediction,
 ) {
-    let mut objections = Objections::new();
+    let mut trials = Trials::new(facts);
+    let trial = |changes: &Changes| simulate(&with_changes(facts, changes), scenario, now);
     if !scenario.is_rollout {
-        add_proposals(facts, scenario, now, present, &mut objections);
+        add_proposals(facts, trial, present, &mut trials);
     }
-    let mut changes = Changes::new();
-    for workload in present.workloads.iter().filter(|one| one.proposal.is_none()) {
-        let noted = workload.findings.iter().filter(|one| !one.is_accepted);
+    let unproposed = present.workloads.iter().filter(|one| one.proposal.is_none());
+    let noted = unproposed.filter_map(|workload| {
+        let counted = workload.findings.iter().filter(|one| !one.is_accepted);
+        let change = counted.filter_map(|one| one.surge_change).max()?;
         // The proposals have had their own trial.
-        let untried = noted.filter_map(|one| one.surge_change).max();
-        let untried = untried.filter(|change| scenario.is_rollout || *change != SurgeChange::OnlyOptIn);
-        changes.extend(untried.map(|change| (key(workload), change)));
-    }
-    changes.retain(|key, change| surge_advice::is_worth_trying(facts, key, *change));
-    let mut helped = BTreeSet::new();
+        (scenario.is_rollout || change != SurgeChange::OnlyOptIn).then(|| (key(workload), change))
+    });
+    let changes = trials.worth_trying(noted);
     if !changes.is_empty() {
-        let after = trial(facts, &changes, |facts| predict(facts, scenario, now));
-        helped.extend(after.workloads.iter().filter(|one| is_helped(one)).map(key));
-        objections.extend(after.workloads.iter().filter_map(objection));
+        let after = trial(&changes);
+        trials.confirm(changes, trial_findings(&after));
     }
     for workload in &mut present.workloads {
         let own = key(workload);
-        let confirmed = match workload.proposal {
-            Some(_) => Some(SurgeChange::OnlyOptIn),
-            None => changes.get(&own).copied().filter(|_| helped.contains(&own)),
-        };
         for one in workload.findings.iter_mut().filter(|one| !one.is_accepted) {
-            match (one.surge_change, confirmed) {
-                (Some(_), Some(change)) => {
-                    one.remedy = Some(surge_advice::remedy(facts, &own, change, one.check));
-                }
-                (Some(SurgeChange::OnlyOptIn), None) => {
-                    surge_advice::explain_refusal(
-                        facts,
-                        &own,
-                        &objections,
-                        &mut one.message.text,
-                        &mut one.cause,
-                    );
-                    if one.check == Check::SingleReplica {
-                        one.remedy.get_or_insert("Accept the downtime, or run two replicas with a PDB if the application supports that.");
-                    }
-                }
-                _ => {}
-            }
+            let Some(noted) = one.surge_change else { continue };
+            let advised = trials.advise(&own, (one.check, noted), (&mut one.message.text, &mut one.cause));
+            let otherwise = (noted == SurgeChange::OnlyOptIn && one.check == Check::SingleReplica).then_some(
+                "Accept the downtime, or run two replicas with a PDB if the application supports that.",
+            );
+            one.remedy = advised.or(one.remedy).or(otherwise);
         }
     }
 }
 
 fn add_proposals(
-    facts: &mut ClusterFacts,
-    scenario: &UpgradeScenario,
-    now: Timestamp,
+    facts: &ClusterFacts,
+    trial: impl Fn(&Changes) -> UpgradePrediction,
     present: &mut UpgradePrediction,
-    objections: &mut Objections,
+    trials: &mut Trials<'_>,
 ) {
     let candidates = present.workloads.iter();
     let mut proposals: Proposals = candidates
@@ -95,11 +76,10 @@ fn add_proposals(
         if proposals.is_empty() {
             return;
         }
-        let changes = proposals.keys().map(|key| (key.clone(), SurgeChange::OnlyOptIn));
-        let after = trial(facts, &changes.collect(), |facts| predict(facts, scenario, now));
-        objections.extend(after.workloads.iter().filter_map(objection));
+        let after = trial(&opt_ins(&proposals));
+        let helped = trials.record(trial_findings(&after));
         let mut is_final = true;
-        for one in after.workloads.iter().filter(|one| !is_helped(one)) {
+        for one in after.workloads.iter().filter(|one| !helped.contains(&key(one))) {
             // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
             is_final &= proposals.remove(&key(one)).is_none() || same_workload(present, one) == Some(one);
         }
@@ -109,6 +89,7 @@ fn add_proposals(
         let before = proposals.len();
         proposals.retain(|(namespace, _), _| !crowded.contains(namespace));
         if is_final && proposals.len() == before && !proposals.is_empty() {
+            trials.confirmed = opt_ins(&proposals);
             return add_promise(present, after, proposals);
         }
     }
@@ -118,35 +99,40 @@ fn key(workload: &WorkloadPrediction) -> Key {
     (workload.namespace.clone(), workload.name.clone())
 }
 
-fn objection(tried: &WorkloadPrediction) -> Option<(Key, String)> {
-    let mut findings = tried.findings.iter();
-    let why = findings.find_map(|one| surge_advice::objection(one.check, &one.cause, &one.message.text))?;
-    Some((key(tried), why))
+fn opt_ins(proposals: &Proposals) -> Changes {
+    let keys = proposals.keys().cloned();
+    keys.map(|key| (key, SurgeChange::OnlyOptIn)).collect()
 }
 
-fn has(workload: &WorkloadPrediction, check: Check) -> bool {
-    workload.findings.iter().any(|one| one.check == check)
+fn trial_findings(after: &UpgradePrediction) -> impl Iterator<Item = TrialFinding<'_>> {
+    after.workloads.iter().flat_map(|workload| {
+        workload.findings.iter().map(|one| TrialFinding {
+            workload: key(workload),
+            check: one.check,
+            is_harm: is_harm(one),
+            objection: one.objection.as_deref(),
+        })
+    })
 }
 
-/// Whether the workload is harmed with Drydock, or may be, even if every replacement starts about which there is a doubt.
-fn is_harmed(workload: &WorkloadPrediction) -> bool {
-    let mut counted = workload
-        .findings
-        .iter()
-        .filter(|one| one.with == DrainerKind::Drydock && !one.is_accepted);
-    counted.any(|one| one.outcome != UpgradeOutcome::Unharmed && one.doubt.is_none())
+/// See [`TrialFinding::is_harm`].
+fn is_harm(one: &UpgradeEffect) -> bool {
+    one.with == DrainerKind::Drydock
+        && !one.is_accepted
+        && one.outcome != UpgradeOutcome::Unharmed
+        && one.doubt.is_none()
 }
 
 /// The proposal for a workload that is harmed and has not opted in. One with an invalid or misplaced annotation gets none, since
 /// its owner may have meant to opt out.
 fn proposal(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<Proposal> {
-    if !is_harmed(workload) || has(workload, Check::InvalidAnnotation) {
+    let is_invalid = |one: &UpgradeEffect| one.check == Check::InvalidAnnotation;
+    if !workload.findings.iter().any(is_harm) || workload.findings.iter().any(is_invalid) {
         return None;
     }
     let summary = facts.workloads.get(&workload.namespace, &workload.name)?;
     let (entry, command) = (summary.opt_in_entry(), summary.opt_in_command());
-    let is_offered =
-        (entry.is_some() || command.is_some()) && surge_advice::lacks_opt_in(facts, &key(workload));
+    let is_offered = (entry.is_some() || command.is_some()) && lacks_opt_in(facts, &key(workload));
     is_offered.then(|| Proposal {
         entry,
         command,
@@ -166,15 +152,6 @@ fn same_workload<'a>(
 fn is_worsened(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool {
     let is_safe = |one: &WorkloadPrediction| one.drydock == UpgradeOutcome::Unharmed;
     !is_safe(after) && same_workload(present, after).is_some_and(is_safe)
-}
-
-/// Whether a surge keeps the workload unharmed, and nothing speaks against it.
-fn is_helped(workload: &WorkloadPrediction) -> bool {
-    let is_ruled_out = workload
-        .findings
-        .iter()
-        .any(|one| surge_advice::rules_out_advice(one.check));
-    !is_harmed(workload) && has(workload, Check::Surged) && !is_ruled_out
 }
 
 /// Copies the outcomes from `after`, with the warnings and the assumptions on which they depend.

@@ -8,11 +8,12 @@ use serde::Serialize;
 
 use super::accepted::Ignore;
 use super::assumptions::Assumption;
-use super::outcome::UpgradeOutcome;
 use super::upgrader::BridgeSettings;
 use crate::checks::Check;
 use crate::preflight::doubt::Doubt;
-use crate::preflight::finding::{Finding, SurgeChange};
+use crate::preflight::finding::Finding;
+use crate::preflight::outcomes::outcome::UpgradeOutcome;
+use crate::surge_advice::SurgeChange;
 
 /// The upgrade to predict.
 #[derive(Debug, Clone, Default)]
@@ -83,6 +84,9 @@ pub struct UpgradeEffect {
     /// See [`Finding::surge_change`].
     #[serde(skip)]
     pub surge_change: Option<SurgeChange>,
+    /// Why the surge that the effect is about does harm or fails, as a clause.
+    #[serde(skip)]
+    pub objection: Option<String>,
     /// Whether the workload's pod is labeled as a part of Drydock. Anybody can set that label, so it must not change an outcome.
     #[serde(skip)]
     pub is_of_drydock: bool,

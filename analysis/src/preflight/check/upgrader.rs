@@ -20,7 +20,6 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::late_surges::{LateSurge, late_surges};
-use super::outcome::{FindingOutcome, UpgradeOutcome};
 use crate::checks::Check;
 use crate::preflight::cluster::IndexedCluster;
 use crate::preflight::finding::Finding;
@@ -29,6 +28,7 @@ use crate::preflight::input::facts::ClusterFacts;
 use crate::preflight::input::parsed_pod::ParsedPod;
 use crate::preflight::input::pod_summary::can_finish;
 use crate::preflight::input::scope::SimulatedDrain;
+use crate::preflight::outcomes::outcome::{FindingOutcome, UpgradeOutcome};
 use crate::preflight::simulation::budget_advice::operator_that_may_relax;
 use crate::preflight::simulation::losses;
 use crate::preflight::simulation::pinned::EvictionStep;

@@ -58,7 +58,7 @@ impl<'a> Owners<'a> {
         }
         // Use a workload's replica count only where the controller would too: with `--surge=off` it looks up none for hooks.
         // Also skip a workload with several ReplicaSets, as in a rolling update, since each one's share is unknown here.
-        workloads.retain(|_, uids| facts.surge != SurgeMode::Off && uids.len() == 1);
+        workloads.retain(|_, uids| facts.settings.surge != SurgeMode::Off && uids.len() == 1);
         for ((_, replicas), mut uids) in workloads {
             owners
                 .replicas

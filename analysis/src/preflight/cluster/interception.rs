@@ -43,7 +43,7 @@ impl<'a> InterceptorIndex<'a> {
             .iter()
             .map(|one| (hooks::namespace(one), one.spec.pod_selector.as_ref()));
         let mut by_agent = HashMap::<_, Vec<_>>::new();
-        for node in &facts.all_nodes {
+        for node in facts.all_nodes.iter() {
             if let Some(pod) = agent::announced_pod(node) {
                 by_agent.entry(pod).or_default().push(node);
             }
@@ -68,7 +68,7 @@ impl<'a> InterceptorIndex<'a> {
     pub fn of(&self, found: &ParsedPod) -> DeclaredInterceptors {
         let (facts, pod) = (self.facts, &found.pod);
         let is_paced = facts.workloads.of(pod).is_some_and(|workload| {
-            facts.surge != SurgeMode::Off
+            facts.settings.surge != SurgeMode::Off
                 && workload.deployment.is_none()
                 && surge::joint_opt_in(&pod.metadata, &workload.metadata) == Some(true)
         });

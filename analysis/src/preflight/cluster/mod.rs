@@ -33,7 +33,7 @@ use super::capacity::ClusterCapacity;
 use super::input::facts::ClusterFacts;
 use super::input::index::{SelectorIndex, namespace};
 use super::input::pod_summary::can_finish;
-use super::input::serving::{ReadyCounts, served_by};
+use super::input::serving::{self, ReadyCounts, served_by};
 
 /// How many ready endpoints each of a Service's [`target_ports`] has.
 pub(super) type EndpointCounts = BTreeMap<String, usize>;
@@ -58,6 +58,8 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) deleted_claims: BTreeSet<(&'a str, &'a str)>,
     /// See [`ClusterFacts::workloads_with_workers`].
     pub(super) with_workers: BTreeSet<(&'a str, String)>,
+    /// The nodes that run a pod that cannot be decoded, so that their free room is unknown.
+    pub(super) nodes_with_unknown_pods: BTreeSet<&'a str>,
     services: SelectorIndex<'a>,
     /// For each Service whose outage counts, by its position, how many ready endpoints it has.
     endpoints: Vec<Option<(CountedService, EndpointCounts)>>,
@@ -130,6 +132,7 @@ impl<'a> IndexedCluster<'a> {
             shared_claims: claims(is_shared),
             with_workers: facts.workloads_with_workers(),
             deleted_claims: claims(|claim| claim.metadata.deletion_timestamp.is_some()),
+            nodes_with_unknown_pods: facts.undecodable_pods().map(|pod| &*pod.node).collect(),
             services,
             endpoints,
             now,
@@ -146,6 +149,16 @@ impl<'a> IndexedCluster<'a> {
             .filter_map(|node| equivalence.position(node))
             .collect();
         cluster
+    }
+
+    /// The namespace and name of the pod's workload. Prefers the workload's own name, of which a pod's owner may have only the
+    /// beginning.
+    pub(super) fn workload_key(&self, pod: &Pod) -> (String, String) {
+        let (namespace, name) = serving::key(pod);
+        (
+            namespace,
+            self.facts.workloads.of(pod).map_or(name, |one| one.name.clone()),
+        )
     }
 
     pub(super) fn services_of(&self, pod: &Pod) -> impl Iterator<Item = &'a Service> {

@@ -2,7 +2,7 @@
 //! starts a pod's replacement before the eviction.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::time::Duration;
+use std::sync::Arc;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
@@ -11,7 +11,8 @@ use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_drain::placement::Volumes;
 use drydock_drain::pods::{operators, pod_fields};
 use drydock_drain::role;
-use drydock_drain::surge::{Deployment, NoSurgeReason, PodChoice, SurgeMode, SurgeOptIn, WorkloadList};
+use drydock_drain::settings::{Settings, Source};
+use drydock_drain::surge::{Deployment, NoSurgeReason, PodChoice, SurgeOptIn};
 use k8s_openapi::api::admissionregistration::v1::RuleWithOperations;
 use k8s_openapi::api::core::v1::{
     LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota, Service,
@@ -47,20 +48,32 @@ pub enum UnreadKind {
     Volumes,
 }
 
+/// An object that cannot be decoded.
+#[derive(Debug, Clone)]
+pub struct Undecodable {
+    pub kind: String,
+    /// Empty if it has none.
+    pub namespace: String,
+    pub name: String,
+    /// A sentence that names the object and the cause, without its full stop.
+    pub description: String,
+}
+
 /// The input of a prediction. A list may be empty or incomplete if the user may not read its objects.
-#[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+///
+/// The largest lists are shared, so that a copy with other workloads or settings is cheap.
+#[derive(Debug, Clone, Default)]
 pub struct ClusterFacts {
     /// The plan and the options of the drain.
     pub spec: NodeMaintenanceSpec,
     /// The names of the nodes to drain.
     pub nodes: Vec<String>,
     /// The pods on the nodes to drain. If `check` is limited to a namespace, only the pods in that namespace.
-    pub pods: Vec<PackedPod>,
+    pub pods: Arc<[PackedPod]>,
     /// Every pod of the cluster, or at least every pod in the namespaces of `pods`. The entries of `pods` need not be repeated.
-    pub all_pods: Vec<PodSummary>,
+    pub all_pods: Arc<[PodSummary]>,
     /// All nodes; empty if they cannot be listed.
-    pub all_nodes: Vec<Node>,
+    pub all_nodes: Arc<[Node]>,
     /// The PDBs in the namespaces of `pods`.
     pub budgets: Vec<PodDisruptionBudget>,
     /// The PVCs in the namespaces of `pods`.
@@ -90,25 +103,14 @@ pub struct ClusterFacts {
     pub webhooks: Vec<Webhook>,
     /// The unfinished pods that Drydock needs, on any node.
     pub own_pods: Vec<Pod>,
-    /// The controller's `--surge`.
-    pub surge: SurgeMode,
-    /// The controller's `--surge-workloads`.
-    pub surge_workloads: WorkloadList,
-    /// The controller's `--surge-timeout`, if it is known.
-    pub surge_timeout: Option<Duration>,
-    /// Whether `surge` is an assumption, since the controller's flag could not be read. False if `check` assumes the chart's
-    /// defaults because Drydock is not installed, or its server is down.
-    pub is_surge_assumed: bool,
-    /// The controller's `--surge-argo-rollouts`.
-    pub surges_rollouts: bool,
-    /// The controller's `--daemonset-gate`.
-    pub has_gate: bool,
+    /// The chart's settings.
+    pub settings: Settings,
     /// Why no Drydock controller is active, if it is known that none is.
     pub controller_down: Option<String>,
     /// The kinds whose lists are empty or incomplete for lack of permission.
     pub unread: BTreeSet<UnreadKind>,
-    /// The nodes that run a pod that cannot be decoded, so that their free room is unknown.
-    pub nodes_with_unknown_pods: BTreeSet<String>,
+    /// The objects that cannot be decoded, in order. The lists above have a placeholder for some of them.
+    pub undecodable: Vec<Undecodable>,
     /// Whether the objects were saved over some minutes, as the files of a support bundle are.
     pub is_saved_gradually: bool,
     /// Whether the pods were made from manifests. Their author is also warned of a PDB or an opt-in that has no effect.
@@ -134,21 +136,16 @@ impl ClusterFacts {
     ) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
         let namespace = workload.metadata.namespace.as_deref().unwrap_or_default();
         let namespace = self.namespaces.get(namespace).map(|one| &one.metadata);
-        workload.surge_opt_in(
-            (self.surge, &self.surge_workloads),
-            self.surges_rollouts,
-            pod,
-            namespace,
-        )
+        workload.surge_opt_in(&self.settings, pod, namespace)
     }
 
-    /// The pod's Deployment or Argo Rollout, if surges are enabled for that workload. The namespace's `max-surge` annotation is
-    /// applied as a default.
+    /// The pod's Deployment or Argo Rollout, if surges are enabled for that workload. The namespace's `max-surge` annotation, or
+    /// else the chart's, is applied as a default.
     pub(crate) fn surging_deployment(&self, found: &ParsedPod) -> Option<(Deployment, SurgeOptIn)> {
         let deployment = self.workloads.of(&found.pod)?.deployment.as_ref()?;
         let namespace = self.namespace(&found.pod).map(|namespace| &namespace.metadata);
         Some((
-            deployment.with_defaults(namespace, None),
+            deployment.with_defaults(namespace, self.settings.max_surge),
             self.surge_opt_in(found)?.ok()?,
         ))
     }
@@ -182,7 +179,7 @@ impl ClusterFacts {
 
     /// Whether the pod's surge, or the lack of it, depends on a guess between `--surge=annotated` and `--surge=all`.
     pub(crate) fn assumes_surge_mode(&self, found: &ParsedPod) -> bool {
-        self.is_surge_assumed
+        self.settings.source == Source::Assumed
             && matches!(
                 self.surge_opt_in(found),
                 Some(Ok(SurgeOptIn::Implied) | Err(NoSurgeReason::NotAnnotated(_)))
@@ -202,6 +199,20 @@ impl ClusterFacts {
         unfinished
             .filter_map(|pod| workloads::coordinator_of(&pod.metadata))
             .collect()
+    }
+
+    /// The pods that cannot be decoded, as far as their placeholders describe them.
+    pub(crate) fn undecodable_pods(&self) -> impl Iterator<Item = &PodSummary> {
+        let pods = self.undecodable.iter().filter(|object| object.kind == "Pod");
+        let pods: BTreeSet<_> = pods.map(|pod| (&*pod.namespace, &*pod.name)).collect();
+        self.pod_summaries()
+            .filter(move |pod| pods.contains(&(pod.namespace(), &*pod.name)))
+    }
+
+    /// The namespaces of [`Self::pods`], including pods that the drain leaves on their nodes.
+    pub fn pod_namespaces(&self) -> BTreeSet<String> {
+        let names = self.pods.iter().map(|pod| pod.summary.namespace());
+        names.map(str::to_owned).collect()
     }
 
     /// Each known pod once.

@@ -1,9 +1,11 @@
 //! The parsed form of a pod whose eviction is being simulated.
 
-use std::collections::HashSet;
-use std::sync::OnceLock;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, OnceLock};
 
 use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
+use drydock_drain::pods::pod_fields;
 use drydock_drain::text::names::{MAX_NAME_BYTES, truncated};
 use drydock_machinery::codec;
 use drydock_machinery::interceptors::Declarations;
@@ -24,7 +26,9 @@ pub struct ParsedPod {
     pub pod: Pod,
     /// The pod's JSON, with most field lists in `managedFields` emptied. Kept as text: parsed, it would take ten times the
     /// memory.
-    pub(crate) json: String,
+    json: Arc<str>,
+    /// Whether `json` is that of a sibling, which has another name, other labels and another node.
+    is_replica: bool,
     newer: NewerSpec,
     names_surge: OnceLock<bool>,
 }
@@ -51,12 +55,12 @@ impl ParsedPod {
     ///
     /// The text is not the JSON of a pod.
     pub fn parse(json: &str) -> serde_json::Result<Self> {
-        Self::parse_trimmed(trim::json(json).into_owned(), true)
+        Self::parse_trimmed(&trim::json(json), true)
     }
 
     /// Reads what [`trim::json`] has left of a pod. Without `has_newer_fields`, a second pass over the text is spared.
-    pub(crate) fn parse_trimmed(json: String, has_newer_fields: bool) -> serde_json::Result<Self> {
-        let mut pod: Pod = serde_json::from_str(&json)?;
+    pub(crate) fn parse_trimmed(json: &str, has_newer_fields: bool) -> serde_json::Result<Self> {
+        let mut pod: Pod = serde_json::from_str(json)?;
         trim_metadata(&mut pod.metadata);
         pod.spec.iter_mut().for_each(trim_spec);
         if let Some(status) = &mut pod.status {
@@ -72,11 +76,12 @@ impl ParsedPod {
             lists.into_iter().flatten().for_each(trim_statuses);
         }
         let newer = has_newer_fields
-            .then(|| serde_json::from_str::<NewerPod>(&json))
+            .then(|| serde_json::from_str::<NewerPod>(json))
             .transpose()?;
         Ok(Self {
             pod,
-            json,
+            json: json.into(),
+            is_replica: false,
             newer: newer.and_then(|pod| pod.spec).unwrap_or_default(),
             names_surge: OnceLock::new(),
         })
@@ -89,7 +94,39 @@ impl ParsedPod {
     /// The whole pod, as input for CEL expressions. Each call parses the JSON again.
     pub fn object(&self) -> Value {
         // Not `serde_json::from_str`, which gives one key of a map a meaning of its own.
-        codec::json::decode(self.json.as_bytes()).map_or(Value::Null, |decoded| decoded.value)
+        let mut object =
+            codec::json::decode(self.json.as_bytes()).map_or(Value::Null, |decoded| decoded.value);
+        if self.is_replica {
+            let (metadata, node) = (&self.pod.metadata, pod_fields::node(&self.pod));
+            for (pointer, own) in [
+                ("/metadata/name", json!(metadata.name)),
+                ("/metadata/labels", json!(metadata.labels)),
+                ("/spec/nodeName", json!(node)),
+            ] {
+                if let Some(field) = object.pointer_mut(pointer) {
+                    *field = own;
+                }
+            }
+        }
+        object
+    }
+
+    /// [`Self::object`] as text.
+    pub(crate) fn json(&self) -> Cow<'_, str> {
+        if self.is_replica {
+            return self.object().to_string().into();
+        }
+        Cow::Borrowed(&self.json)
+    }
+
+    /// Another replica of the same pod template.
+    pub(crate) fn replica(&self, name: &str, labels: Option<&BTreeMap<String, String>>, node: &str) -> Self {
+        let mut replica = self.clone();
+        replica.is_replica = true;
+        replica.pod.metadata.name = Some(name.to_owned());
+        replica.pod.metadata.labels = labels.cloned();
+        replica.pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
+        replica
     }
 
     /// The fields of [`Self::object`] that determine the pod's interceptors, as long as no CEL expression has to be evaluated.

@@ -94,20 +94,39 @@ pub(crate) fn is_probed(pod: &Pod) -> bool {
 pub struct PackedPod {
     /// The facts that can be read without [`Self::unpack`].
     pub summary: PodSummary,
-    json: PackedText,
-    has_newer_fields: bool,
+    source: PodSource,
+}
+
+#[derive(Debug, Clone)]
+enum PodSource {
+    Json {
+        text: PackedText,
+        has_newer_fields: bool,
+    },
+    /// The first replica of a manifest. The summary has all that differs from it.
+    Sibling(Arc<ParsedPod>),
 }
 
 impl PackedPod {
-    /// Parses the stored JSON.
+    /// The pod, ready to be simulated.
     pub fn unpack(&self) -> ParsedPod {
-        // Parsing does not fail, because the same text was parsed before it was packed.
-        ParsedPod::parse_trimmed(self.json.text(), self.has_newer_fields).unwrap_or_default()
+        let own = &self.summary;
+        match &self.source {
+            // Parsing does not fail, because the same text was parsed before it was packed.
+            PodSource::Json {
+                text,
+                has_newer_fields,
+            } => ParsedPod::parse_trimmed(&text.text(), *has_newer_fields).unwrap_or_default(),
+            PodSource::Sibling(first) => first.replica(&own.name, own.metadata.labels.as_ref(), &own.node),
+        }
     }
 
-    /// The JSON of [`ParsedPod::object`], still packed.
+    /// The JSON of [`ParsedPod::object`], packed.
     pub fn json(&self) -> PackedText {
-        self.json.clone()
+        match &self.source {
+            PodSource::Json { text, .. } => text.clone(),
+            PodSource::Sibling(_) => TextPacker::default().pack(&self.unpack().json()),
+        }
     }
 }
 
@@ -126,9 +145,31 @@ impl PodPacker {
     pub fn pack(&mut self, found: &ParsedPod) -> PackedPod {
         PackedPod {
             summary: self.summarize(&found.pod),
-            json: self.texts.pack(&found.json),
-            has_newer_fields: found.has_newer_fields(),
+            source: PodSource::Json {
+                text: self.texts.pack(&found.json()),
+                has_newer_fields: found.has_newer_fields(),
+            },
         }
+    }
+
+    /// Makes a pod like `first` for each place: a name with labels, and a node. They share `first` instead of copying it.
+    pub(crate) fn replicas(
+        &mut self,
+        first: ParsedPod,
+        places: impl Iterator<Item = (ObjectMeta, String)>,
+    ) -> impl Iterator<Item = PackedPod> {
+        let (summary, first) = (self.summarize(&first.pod), Arc::new(first));
+        places.map(move |(identity, node)| {
+            let mut summary = summary.clone();
+            (summary.name, summary.node) = (identity.name.unwrap_or_default().into(), node.into());
+            if summary.metadata.labels != identity.labels {
+                Arc::make_mut(&mut summary.metadata).labels = identity.labels;
+            }
+            PackedPod {
+                summary,
+                source: PodSource::Sibling(Arc::clone(&first)),
+            }
+        })
     }
 
     /// Makes only the pod's summary, without its JSON. That is enough for a pod that is not evicted.
@@ -202,6 +243,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_replica_unpacks_with_its_own_name_labels_and_node() {
+        let pod = |name: &str| json!({"metadata": {"name": name, "labels": {"id": name}}, "spec": {"nodeName": name, "hostname": "h"}});
+        let parsed = |name| ParsedPod::parse(&pod(name).to_string()).unwrap();
+        let places = ["a", "b"].map(|name| (parsed(name).pod.metadata, name.to_owned()));
+        let replicas: Vec<_> = PodPacker::default()
+            .replicas(parsed("a"), places.into_iter())
+            .collect();
+        assert_eq!(replicas[1].unpack().pod, parsed("b").pod);
+        assert_eq!(replicas[1].unpack().object(), pod("b"));
+    }
 
     #[test]
     fn replicas_share_their_metadata_and_unpack_whole() {

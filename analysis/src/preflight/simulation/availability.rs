@@ -19,9 +19,10 @@ use crate::preflight::cluster::admission::ADMIT;
 use crate::preflight::cluster::disruptions::allowed;
 use crate::preflight::cluster::{IndexedCluster, webhooks};
 use crate::preflight::doubt::Doubt;
+use crate::preflight::finding::Finding;
 use crate::preflight::finding::Severity::{Notes, Warns};
-use crate::preflight::finding::{Finding, SurgeChange};
 use crate::preflight::input::serving::serving_workload;
+use crate::surge_advice::SurgeChange;
 use crate::workloads;
 
 /// Why an evicted pod may stay without a replacement for the rest of an upgrade, even if its node returns.
@@ -106,7 +107,7 @@ pub(crate) fn findings<'a>(
             }
         }
         if is_assumed {
-            let (message, mode) = (&finding.message, facts.surge);
+            let (message, mode) = (&finding.message, facts.settings.surge);
             finding.message = format!("{message} This assumes that the controller runs with --surge={mode}.");
             finding.cause = format!("{}, assuming --surge={mode}", finding.cause);
         }

@@ -39,7 +39,7 @@ pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
             .would_surge(found, &cluster.interceptors.of(found))
     };
     let mut by_budget: HashMap<_, Vec<_>> = HashMap::new();
-    for pod in &facts.pods {
+    for pod in facts.pods.iter() {
         for budget in cluster.budgets.of_metadata(&pod.summary.metadata) {
             by_budget.entry(std::ptr::from_ref(budget)).or_default().push(pod);
         }

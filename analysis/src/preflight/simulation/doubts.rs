@@ -3,7 +3,7 @@
 //! A drain with doubts is simulated twice: once as if the doubtful replacements start, and once as if they do not. Harm that only
 //! the second simulation finds is possible. So a doubt changes no verdict that holds without the replacement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drydock_drain::placement::claims;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec};
@@ -12,7 +12,7 @@ use crate::checks::Check;
 use crate::preflight::cluster::IndexedCluster;
 use crate::preflight::doubt::Doubt;
 use crate::preflight::finding::Finding;
-use crate::preflight::finding::Severity::{Blocks, Warns};
+use crate::preflight::finding::Severity::Warns;
 use crate::preflight::input::facts::UnreadKind;
 use crate::preflight::input::pod_security::{self, Admission};
 use crate::preflight::input::serving::key;
@@ -75,31 +75,6 @@ impl Doubts {
             .or_else(of_namespace)
             .or_else(|| self.0.values().next())
             .copied()
-    }
-
-    /// Adds the harms in `failing`, the simulation in which the doubtful replacements do not start, that `findings` lacks.
-    pub(crate) fn add_findings<'a>(
-        &self,
-        findings: &mut Vec<(&'a Pod, Finding)>,
-        failing: Vec<(&'a Pod, Finding)>,
-    ) {
-        let harm = |pod: &Pod, finding: &Finding| {
-            let blocks = finding.severity == Blocks;
-            (blocks || finding.check.is_outage()).then(|| (key(pod), blocks))
-        };
-        let mut known: BTreeSet<_> = findings
-            .iter()
-            .filter_map(|(pod, finding)| harm(pod, finding))
-            .collect();
-        for (pod, finding) in failing {
-            if harm(pod, &finding).is_some_and(|harm| !known.contains(&harm))
-                && let Some(doubt) = self.behind(pod)
-            {
-                findings.push((pod, doubt.weaken(&finding)));
-                // A pod that a PDB keeps does not go down as well.
-                known.extend((finding.severity == Blocks).then(|| (key(pod), false)));
-            }
-        }
     }
 }
 
@@ -186,7 +161,7 @@ pub(crate) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod, node: Option<&Nod
             .metadata
             .name
             .iter()
-            .any(|name| facts.nodes_with_unknown_pods.contains(name));
+            .any(|name| cluster.nodes_with_unknown_pods.contains(name.as_str()));
     let has_inline_disk = volumes().any(|one| {
         one.aws_elastic_block_store.is_some()
             || one.azure_disk.is_some()

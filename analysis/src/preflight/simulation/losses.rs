@@ -288,5 +288,9 @@ pub(crate) fn shared_claim(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Fi
     );
     let remedy = "If the application does not support that, annotate the workload with evictionrequest.coordination.k8s.io/surge=false.";
     let finding = Warns.finding(Check::SharedVolume, message).with_remedy(remedy);
-    Some(finding.because("the old pod and its replacement write to a ReadWriteMany volume at the same time"))
+    Some(
+        finding.harm_of_surge(
+            "the old pod and its replacement write to a ReadWriteMany volume at the same time",
+        ),
+    )
 }

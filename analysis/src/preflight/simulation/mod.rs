@@ -14,7 +14,6 @@ pub(super) mod pinned;
 pub(super) mod protected;
 pub(super) mod scheduler;
 mod shared_claims;
-pub(super) mod surge_advice;
 mod surge_outcome;
 mod termination;
 pub(super) mod walk;

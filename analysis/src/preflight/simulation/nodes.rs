@@ -52,7 +52,7 @@ pub(crate) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
 
 /// The warning that the control plane cannot do without this node, which is among the nodes to drain.
 pub(crate) fn control_plane_risk(facts: &ClusterFacts, node: &Node) -> Option<Finding> {
-    let peers = control_plane::peers(node, &facts.all_nodes);
+    let peers = control_plane::peers(node, &*facts.all_nodes);
     if peers.is_empty() {
         return None;
     }

@@ -67,10 +67,10 @@ fn blocks(rules: &DrainRules, pod: &Pod) -> bool {
 
 /// The pods that `select` accepts, as it has left them, unless an interceptor lifts their protection.
 fn protected(facts: &ClusterFacts, select: impl Fn(&DrainRules, &mut Pod) -> bool) -> Vec<ProtectedPod> {
-    let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
+    let rules = DrainRules::of(&facts.spec).with_gate(facts.settings.has_gate);
     let (mut protected, interceptors) = (Vec::new(), InterceptorIndex::new(facts));
     let expression_budget = ExpressionBudget::default();
-    for packed in &facts.pods {
+    for packed in facts.pods.iter() {
         let mut found = packed.unpack();
         if !select(&rules, &mut found.pod) {
             continue;

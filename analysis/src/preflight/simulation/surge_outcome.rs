@@ -85,20 +85,22 @@ impl SurgeOutcome {
 
     /// The findings about the surge's delays and risks. `service` is a Service that selects the pod.
     pub(crate) fn findings(&self, pod: &Pod, service: Option<&Service>) -> Vec<Finding> {
-        let unschedulable = |message| {
-            let finding = Warns.finding(Check::ReplacementUnschedulable, message);
+        let unschedulable = |wait: String, why: &dyn std::fmt::Display| {
+            let finding = Warns.finding(Check::ReplacementUnschedulable, format!("{wait}: {why}."));
+            let finding = finding.with_objection(format!("an extra pod could not start: {why}"));
             vec![finding.because("the eviction waits for a replacement that cannot start")]
         };
         match self {
-            Self::Aborted(why) => unschedulable(format!(
-                "The eviction waits {} s for a replacement, or longer if a node autoscaler adds a node: {why}.",
-                ABORT_AFTER.as_secs()
-            )),
+            Self::Aborted(why) => unschedulable(
+                format!(
+                    "The eviction waits {} s for a replacement, or longer if a node autoscaler adds a node",
+                    ABORT_AFTER.as_secs()
+                ),
+                why,
+            ),
             Self::TimesOut(why, cause) => {
                 let cause = cause.map_or_default(|cause| format!(", since {cause}"));
-                unschedulable(format!(
-                    "The eviction waits up to the surge timeout{cause}: {why}."
-                ))
+                unschedulable(format!("The eviction waits up to the surge timeout{cause}"), why)
             }
             Self::Surged(obstacle) => {
                 let message = "The pod can only move if its replacement starts first, which may leave the topology spread skewed.";
@@ -115,7 +117,11 @@ impl SurgeOutcome {
 
 /// Warnings about surge annotations that are invalid or have no effect, on the pod, its workload or its namespace.
 pub(crate) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Finding> {
-    let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != SurgeMode::Off) else {
+    let Some(workload) = facts
+        .workloads
+        .of(pod)
+        .filter(|_| facts.settings.surge != SurgeMode::Off)
+    else {
         return Vec::new();
     };
     let mut faults = vec![
@@ -185,11 +191,9 @@ pub(crate) fn data_store(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Find
     );
     let remedy = "Unless the pods share their data, annotate the workload with evictionrequest.coordination.k8s.io/surge=false.";
     let finding = Warns.finding(Check::DataStore, message).with_remedy(remedy);
-    Some(
-        finding.because(
-            "a surged workload looks like a data store, whose second pod answers from data of its own",
-        ),
-    )
+    Some(finding.harm_of_surge(
+        "a surged workload looks like a data store, whose second pod answers from data of its own",
+    ))
 }
 
 fn names_hpa(declared: &DeclaredInterceptors) -> bool {
@@ -209,7 +213,7 @@ pub(crate) fn ignored_raise(
     let workload = facts
         .workloads
         .of(pod)
-        .filter(|_| facts.surge != SurgeMode::Off)?;
+        .filter(|_| facts.settings.surge != SurgeMode::Off)?;
     let why = workload.ignored_raise(names_hpa(declared))?;
     let message = format!(
         "Drydock does not raise minReplicas in the HPA of {}: {why}.",
@@ -303,7 +307,8 @@ impl SurgeContext<'_, '_> {
             return false;
         };
         let is_named = names_hpa(declared);
-        let is_skipped = facts.surge == SurgeMode::Off || self.drain.skips_after(pod, declared) == Some(0);
+        let is_skipped =
+            facts.settings.surge == SurgeMode::Off || self.drain.skips_after(pod, declared) == Some(0);
         let (deployment, unknown) = (workload.deployment.as_ref(), TemplateFacts::default());
         let obstacle = surge::rules_out_extra_pod(
             deployment.map_or(&unknown, |deployment| &deployment.template),
@@ -353,7 +358,9 @@ impl SurgeContext<'_, '_> {
         let deployment = facts.workloads.of(pod).and_then(|one| one.deployment.as_ref());
         let skipped = SurgeOutcome::Skipped;
         match (deployment.zip(facts.surge_opt_in(found)), kind) {
-            (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != SurgeMode::Off => {
+            (None, Some("StatefulSet"))
+                if has(STATEFUL_SET_INTERCEPTOR) && facts.settings.surge != SurgeMode::Off =>
+            {
                 self.of_stateful_set(pod)
             }
             (None, Some(kind)) if ReplicaSetOwner::named(kind).is_some() => SurgeOutcome::None(format!(
@@ -371,9 +378,10 @@ impl SurgeContext<'_, '_> {
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(NoSurgeReason::OtherController),
             (Some((deployment, Ok(consent))), _) => {
-                // Leave out the controller's `--max-surge`: it is never 0, so it changes only the speed and not the outcome.
-                let deployment =
-                    deployment.with_defaults(facts.namespace(pod).map(|one| &one.metadata), None);
+                let deployment = deployment.with_defaults(
+                    facts.namespace(pod).map(|one| &one.metadata),
+                    facts.settings.max_surge,
+                );
                 self.of_deployment(found, &deployment, consent)
                     .unwrap_or_else(skipped)
             }

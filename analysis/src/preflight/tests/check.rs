@@ -4,7 +4,7 @@ use drydock_drain::surge::{DETACHED_KEY, MAX_SURGE_ANNOTATION, SURGE_ANNOTATION}
 use serde_json::{Value, json};
 
 use super::{NOW, PAST, Scene, anti_affinity, scene, typed};
-use crate::preflight::check::{Assumption, UpgradePrediction, UpgradeScenario, predict};
+use crate::preflight::check::{Assumption, UpgradePrediction, UpgradeScenario, simulate};
 use crate::workloads::Workloads;
 
 const CPU: &str = "pods.*.spec.containers.0.resources.requests.cpu";
@@ -16,7 +16,7 @@ pub(super) fn upgraded(pods: &str) -> Scene {
 
 impl Scene {
     pub(super) fn upgrade_as(&self, scenario: &UpgradeScenario) -> UpgradePrediction {
-        self.verdict(|facts| predict(facts, scenario, NOW.parse().unwrap()))
+        self.verdict(|facts| simulate(facts, scenario, NOW.parse().unwrap()))
     }
 
     pub(super) fn upgrade(&self, spare_nodes: usize) -> UpgradePrediction {
@@ -254,7 +254,7 @@ fn room_that_workloads_compete_for_makes_an_outcome_uncertain() {
         let both = [two.clone(), two.with("deployment.metadata.name", "api")];
         let mut facts = two.facts();
         facts.workloads = Workloads::new(&both.map(|one| typed(one.0["deployment"].clone())), &[], &[], &[]);
-        let workloads = predict(&facts, &UpgradeScenario::default(), NOW.parse().unwrap()).workloads;
+        let workloads = simulate(&facts, &UpgradeScenario::default(), NOW.parse().unwrap()).workloads;
         format!(
             "{:?}",
             workloads.iter().map(|one| one.drydock).collect::<Vec<_>>()

@@ -320,7 +320,7 @@ fn a_missing_replica_counts_where_the_controller_counts_it() {
 
     // The command `check` leaves the pods that it evicts out of `all_pods`. Those pods must not count as missing replicas.
     let mut split = whole.facts();
-    split.all_pods.remove(0);
+    split.all_pods = split.all_pods[1..].into();
     let findings = predict(&split, NOW.parse().unwrap()).findings;
     assert!(
         findings

@@ -5,7 +5,6 @@ use serde_json::json;
 
 use super::check::upgraded;
 use super::{NOW, Scene, anti_affinity};
-use crate::preflight::check::opt_in::propose;
 use crate::preflight::check::{BridgeSettings, UpgradeOutcome, UpgradePrediction, UpgradeScenario, predict};
 
 const ANNOTATIONS: &str = "deployment.metadata.annotations";
@@ -15,12 +14,7 @@ pub(super) fn by_default(pods: &str) -> Scene {
 }
 
 pub(super) fn proposal(scene: &Scene, scenario: &UpgradeScenario) -> UpgradePrediction {
-    let (mut facts, now) = (scene.facts(), NOW.parse().unwrap());
-    let before = predict(&facts, scenario, now);
-    let mut proposal = before.clone();
-    propose(&mut facts, scenario, now, &mut proposal);
-    assert_eq!(predict(&facts, scenario, now), before, "the facts have changed");
-    proposal
+    predict(&scene.facts(), scenario, NOW.parse().unwrap())
 }
 
 #[test]
@@ -209,4 +203,22 @@ fn the_pods_annotation_opts_in_and_out() {
         assert_eq!((web.drydock, web.opted_in_by), (outcome, source));
         assert_eq!(scene.mentions("InvalidAnnotation"), value == "no");
     }
+}
+
+#[test]
+fn no_opt_in_is_advised_for_a_pod_with_data_in_an_empty_dir() {
+    let scene = by_default("a")
+        .with("spec.emptyDirPods", "Evict")
+        .with("pods.0.spec.volumes", json!([{"name": "data", "emptyDir": {}}]))
+        .with(
+            "pods.0.spec.containers.0.volumeMounts",
+            json!([{"name": "data", "mountPath": "/var/lib/data"}]),
+        );
+    assert_eq!(
+        proposal(&scene, &UpgradeScenario::default()).workloads[0].proposal,
+        None
+    );
+    scene
+        .with("drain", json!(["a"]))
+        .says("No opt-in is proposed, since a replacement would start without the data");
 }

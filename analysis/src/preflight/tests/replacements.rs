@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::check::upgraded;
 use super::{NOW, PAST, Scene, scene};
-use crate::preflight::check::{UpgradeScenario, predict};
-use crate::preflight::{Doubt, UnreadKind};
+use crate::preflight::check::{UpgradeScenario, simulate};
+use crate::preflight::{Check, Doubt, Severity, UnreadKind};
 
 const CONTAINER: &str = "pods.*.spec.containers.0";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -396,7 +396,7 @@ fn what_may_not_be_read_matters_only_to_the_pods_that_it_could_stop() {
     let outcome = |scene: &Scene, kind| {
         let mut facts = scene.facts();
         (facts.unread, facts.namespaces, facts.volumes) = ([kind].into(), [].into(), Vec::new());
-        let upgrade = predict(&facts, &UpgradeScenario::default(), NOW.parse().unwrap());
+        let upgrade = simulate(&facts, &UpgradeScenario::default(), NOW.parse().unwrap());
         format!("{:?}", upgrade.workloads[0].drydock)
     };
     let single = upgraded("a");
@@ -615,4 +615,39 @@ fn surges_that_do_not_fit_into_a_quota_together_are_doubts() {
     upgraded("aa")
         .with("quotas", super::surges::quota("2", "3"))
         .ends("Down Unharmed");
+}
+
+#[test]
+fn the_charts_max_surge_counts_against_a_quota() {
+    let api = json!([{"metadata": {"name": "api", "namespace": "shop"}}]);
+    let scene = upgraded("aaa")
+        .with("deployment.spec.replicas", 2)
+        .with("deployments", api)
+        .with("pods.2.metadata.ownerReferences.0.name", "api-h")
+        .with("quotas", super::surges::quota("3", "5"));
+    let has_doubt = |scene: &Scene| scene.upgrade(0).doubts.contains(&Doubt::SurgesTogether);
+    assert!(!has_doubt(&scene));
+    assert!(has_doubt(&scene.with("maxSurge", "100%")));
+}
+
+#[test]
+fn preflight_warns_of_what_another_order_of_the_scheduler_would_do() {
+    // Node b has room for one of two pods. In the order of the evictions, web gets it.
+    let api = json!([{"metadata": {"name": "api", "namespace": "shop"}}]);
+    let scene = scene("aab")
+        .with("deployment.spec.replicas", 2)
+        .with("deployments", api)
+        .with("pods.1.metadata.ownerReferences.0.name", "api-h")
+        .with("nodes.1.status.allocatable.pods", "2");
+    let lack_room = |is_possible: bool| -> Vec<_> {
+        let findings = scene.predict().findings.into_iter();
+        findings
+            .filter(|one| {
+                one.check == Check::NoRoom && one.message.contains("other pods first") == is_possible
+            })
+            .map(|one| (one.severity, one.pods.join(" ")))
+            .collect()
+    };
+    assert_eq!(lack_room(false), [(Severity::Warns, "shop/web-1".to_owned())]);
+    assert_eq!(lack_room(true), [(Severity::Warns, "shop/web-0".to_owned())]);
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::dice::Dice;
 use super::{NOW, Scene, scene};
-use crate::preflight::check::{UpgradeScenario, predict};
+use crate::preflight::check::{UpgradeScenario, simulate};
 
 /// 18 nodes with about two replicas each. With more than 32 replicas, the simulation also groups the nodes by the pods that run
 /// on them.
@@ -56,7 +56,7 @@ fn grouping_nodes_changes_no_verdict() {
     for seed in 0..20 {
         let grouped = cluster(&mut Dice(seed));
         let [single, grouped] = [ungrouped(&grouped), grouped]
-            .map(|scene| predict(&scene.facts(), &UpgradeScenario::default(), NOW.parse().unwrap()));
+            .map(|scene| simulate(&scene.facts(), &UpgradeScenario::default(), NOW.parse().unwrap()));
         assert_eq!(grouped, single, "seed {seed}");
     }
 }
@@ -122,7 +122,7 @@ fn merging_racks_and_sharing_counts_changes_no_verdict() {
         let [single, grouped] = [ungrouped(&grouped), grouped].map(|scene| {
             let (facts, now) = (scene.facts(), NOW.parse().unwrap());
             (
-                predict(&facts, &UpgradeScenario::default(), now),
+                simulate(&facts, &UpgradeScenario::default(), now),
                 crate::preflight::predict(&facts, now),
             )
         });

@@ -276,7 +276,7 @@ fn affinity_ties_no_pod_if_another_drained_node_meets_it() {
         let scene = databases.with("pods.2.metadata.labels", json!({"app": app_on_b}));
         // The command `check` leaves the pods that it evicts out of `all_pods`.
         let mut facts = scene.facts();
-        facts.all_pods.clear();
+        facts.all_pods = [].into();
         let prediction = crate::preflight::predict(&facts, NOW.parse().unwrap());
         let is_tied = format!("{prediction:?}").contains(drydock_drain::leaves_last::TIED);
         assert_eq!(is_tied, expected, "{prediction:#?}");

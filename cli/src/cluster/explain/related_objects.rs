@@ -19,6 +19,7 @@ use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, ResourceQuota};
 use kube::api::ListParams;
 
+use crate::cluster::installation;
 use crate::cluster::read::pod_warnings;
 use crate::cluster::tolerant_reader::TolerantReader;
 use crate::connection::api::Session;
@@ -79,7 +80,7 @@ pub(super) async fn related_objects(
     let labeled = &surgeable | &protected.collect();
     let of_surges = async {
         let (settings, quotas) = tokio::join!(
-            Box::pin(surge_settings(session, &read, &labeled)),
+            Box::pin(surge_settings(session, &labeled)),
             Box::pin(read.within("ResourceQuotas", &surgeable)),
         );
         let full_quotas = full_quotas(&quotas?, shown);
@@ -122,23 +123,16 @@ fn full_quotas(quotas: &[ResourceQuota], shown: &[Facts<'_>]) -> HashMap<String,
 }
 
 /// The controller's settings and those Namespaces that can be read, which decide whether a workload has opted in to surges.
-async fn surge_settings(
-    session: &Session,
-    read: &TolerantReader<'_>,
-    namespaces: &BTreeSet<&str>,
-) -> RelatedObjects {
+async fn surge_settings(session: &Session, namespaces: &BTreeSet<&str>) -> RelatedObjects {
     if namespaces.is_empty() {
         return RelatedObjects::default();
     }
-    let ((surge, _, surges_rollouts), namespaces) = tokio::join!(
-        Box::pin(read.controller_settings()),
+    let (settings, namespaces) = tokio::join!(
+        Box::pin(installation::settings(session)),
         each(namespaces, |name| Box::pin(session.get::<Namespace>(None, name))),
     );
     RelatedObjects {
-        surge,
-        surge_workloads: read.surge_workloads().unwrap_or_default(),
-        is_surge_assumed: read.surge_workloads.borrow().is_none(),
-        surges_rollouts,
+        settings,
         namespaces: namespaces.into_iter().flatten().collect(),
         ..RelatedObjects::default()
     }

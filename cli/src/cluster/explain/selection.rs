@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::node_state::reported_nodes;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
@@ -10,7 +11,6 @@ use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::counted;
 use crate::views::progress::DrainSnapshot;
-use drydock_analysis::node_state::reported_nodes;
 
 const NODES_UNREAD: &str = "You have no permission to read nodes, so cordons, node failures and drains by other programs are not shown.";
 

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
+use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_drain::history::{
     CONFIG_MAP, DEFAULT_PERIOD, HEARTBEAT, History, LEASE, RETENTION, StoreLoss, UnreadableHistory,
     WATERMARK_ANNOTATION, Watermark,
 };
+use drydock_drain::text::hints::DOCTOR;
 use drydock_drain::text::shell;
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
@@ -22,9 +25,6 @@ use crate::terminal::{Terminal, note};
 use crate::views::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::wait::interrupt::within;
 use crate::wait::{Poller, REPEAT};
-use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
-use drydock_analysis::installation::liveness::ControllerLiveness;
-use drydock_drain::text::hints::DOCTOR;
 
 /// The timeout for reading the history at the end of a drain.
 const EPILOGUE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_client::noderollout::{JobAction, NodeRollout, Phase, RolloutNode};
 use drydock_connect::objects::Api;
 use futures_util::{StreamExt as _, stream};
@@ -17,7 +18,6 @@ use serde_json::json;
 use super::job_selector;
 use crate::cluster::installation;
 use crate::connection::api::{DryRun, Session, typed};
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// How many Jobs are examined at a time.
 const CONCURRENT_JOBS: usize = 8;

@@ -8,6 +8,7 @@ mod job_selector;
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::installation::components::{SERVER, component};
 use drydock_analysis::preflight;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeRollout, Phase};
@@ -19,9 +20,9 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 
+use super::{facts, predictions};
 use crate::cluster::intercepted::intercepted;
 use crate::cluster::{installation, read};
-use crate::commands::check;
 use crate::connection::api::Session;
 use crate::connection::concurrent::each;
 use crate::error::Error;
@@ -31,8 +32,6 @@ use crate::views::progress::DrainSnapshot;
 use crate::views::progress::lines::{wait_line, wait_without_pods};
 use crate::views::rollout::progress::RolloutProgress;
 use crate::views::rollout::record::RolloutRecord;
-use drydock_analysis::installation::components::SERVER;
-use drydock_analysis::installation::components::component;
 
 /// For how many nodes [`describe_drains`] reads what they wait for, at each poll.
 const MOST_DESCRIBED: usize = 3;
@@ -127,9 +126,8 @@ async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String>
     if closed.unwrap_or_default().is_empty() {
         return BTreeSet::new();
     }
-    let facts = Box::pin(check::facts_of_cluster(session, clock))
-        .await
-        .unwrap_or_default();
+    let reading = Box::pin(facts::read(session, predictions::all_nodes(None), clock)).await;
+    let facts = reading.unwrap_or_default().facts;
     preflight::blocked_nodes(&facts, session.cluster_time(clock))
 }
 

@@ -1,6 +1,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Parser as _;
+use drydock_analysis::installation::components::NAMESPACE_LABEL;
 use drydock_machinery::clock::SystemClock;
 use serde_json::{Value, json};
 
@@ -8,8 +9,8 @@ use super::*;
 use crate::args::{Command, ParsedArgs};
 use crate::connection::api::DRYDOCK;
 use crate::error::ExitStatus;
+use crate::terminal::Colour;
 use crate::testing::{golden, mock};
-use drydock_analysis::installation::components::NAMESPACE_LABEL;
 
 mod bridge;
 mod manifests;
@@ -244,11 +245,14 @@ async fn an_ordinary_cluster_without_drydock_fits_on_a_screen() {
 
 #[tokio::test]
 async fn before_a_rollout_the_summary_has_only_what_will_happen() {
-    let (session, scope) = (
-        ordinary().session(|_| false),
-        rollout_scope(Vec::new(), default_drain()),
-    );
-    let (forecast, _) = Box::pin(forecast(&session, scope, &SystemClock)).await.unwrap();
+    let (session, scope) = (ordinary().session(|_| false), predictions::all_nodes(None));
+    let scenario = UpgradeScenario {
+        is_rollout: true,
+        ..UpgradeScenario::default()
+    };
+    let (forecast, _) = Box::pin(predictions::upgrade(&session, scope, scenario, &SystemClock))
+        .await
+        .unwrap();
     golden::check(
         "check/rollout.txt",
         &forecast.summary(Detail::Rollout).render(120, Colour::Off),
@@ -647,22 +651,6 @@ async fn a_read_that_fails_once_is_repeated_and_an_expired_credential_is_no_miss
         session.retry_reads();
         let result = Box::pin(of_cluster(&session, None, &flags(""), &SystemClock)).await;
         assert!(format!("{result:?}").starts_with(expected), "{result:?}");
-    }
-}
-
-#[test]
-fn the_assumed_settings_are_the_defaults_of_the_chart() {
-    let values: Value = serde_saphyr::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
-    let (mode, surges_rollouts, deadline) = CHART_DEFAULTS;
-    for (pointer, expected) in [
-        ("/surge/mode", json!(mode.to_string())),
-        ("/surge/argoRollouts", json!(surges_rollouts)),
-        ("/bridge/mode", json!("drains")),
-        ("/bridge/deadline", json!(deadline.to_string())),
-        ("/bridge/excludedNamespaces", json!([])),
-        ("/bridge/unprotectedManagers", json!([])),
-    ] {
-        assert_eq!(values.pointer(pointer), Some(&expected), "{pointer}");
     }
 }
 

@@ -11,11 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_analysis::explain::HookFailure;
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness, lease_namespace};
 use drydock_analysis::trim;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::history::History;
 use drydock_drain::pods::own_pods::PART_OF;
 use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
+use drydock_drain::settings::{Settings, Source};
 use drydock_drain::surge::{DETACHED_KEY, SurgeMode, WorkloadList};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::names::API_SERVICE;
@@ -41,19 +44,14 @@ use self::checks::{
     API_SERVICES, AUTHENTICATION, AnyWebhookConfig, ETCD_CLIENT, Facts, INSTALLER, Prerequisites, Read,
     Status, WebhookFeature, Workload, cordon_probe, diagnose, keep_causes, rejected_login, text,
 };
-use self::rehearsal::SurgeSettings;
 use crate::args::{DoctorFlags, Format};
-use crate::cluster::history;
-use crate::cluster::installation;
 use crate::cluster::read::list_nodes;
-use crate::cluster::tolerant_reader::TolerantReader;
+use crate::cluster::{history, installation};
 use crate::connection::api::{ApiKind, Session, optional};
 use crate::connection::concurrent::try_flat;
 use crate::error::Error;
 use crate::output::print_with_verdict;
 use crate::terminal::Terminal;
-use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
-use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
 /// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
@@ -237,13 +235,15 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         (facts.cordon_denial, facts.prerequisites) = (denial, Some(found));
         return facts;
     }
-    let read = TolerantReader::new(session);
-    let (mode, _, surges_rollouts) = Box::pin(read.controller_settings()).await;
-    facts.surge_workloads = read.surge_workloads().unwrap_or_default();
+    let found = Box::pin(installation::settings(session)).await;
+    facts.surge_workloads = found.listed().clone();
     let for_surges = async {
         // Do not demand permissions for Argo Rollouts on a guess.
-        let is_known = !read.is_surge_assumed.get();
-        let settings = (mode, surges_rollouts && is_known);
+        let is_known = found.source == Source::Published;
+        let settings = &Settings {
+            surges_rollouts: found.surges_rollouts && is_known,
+            ..found.clone()
+        };
         let matters = is_known && facts.hooks.as_ref().is_ok_and(Vec::is_empty);
         tokio::join!(
             Box::pin(review_components(session, &facts, settings)),
@@ -252,12 +252,11 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
             Box::pin(opt_ins::unmatched(
                 session,
                 &facts.surge_workloads,
-                surges_rollouts
+                found.surges_rollouts
             )),
         )
     };
-    let lease_namespace =
-        installation::lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
+    let lease_namespace = lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
     let (
         cordon_denial,
         is_bridge_reached,
@@ -290,7 +289,7 @@ async fn rehearse(
     session: &Session,
     facts: &Facts,
     flags: &DoctorFlags,
-    settings: SurgeSettings,
+    settings: &Settings,
 ) -> Option<Rehearsal> {
     if flags.no_rehearsal {
         return Some(Rehearsal::skipped("you passed --no-rehearsal"));
@@ -369,7 +368,7 @@ async fn has_etcd_client(session: &Session, namespace: &str) -> Read<bool> {
 async fn review_components(
     session: &Session,
     facts: &Facts,
-    settings: SurgeSettings,
+    settings: &Settings,
 ) -> Vec<(&'static str, Read<Vec<String>>)> {
     let namespace = facts.namespace.as_str();
     let present = OF_COMPONENTS
@@ -382,7 +381,7 @@ async fn review_components(
             .unwrap_or(component);
         let mut wanted = reviews(rules, namespace);
         if component == CONTROLLER {
-            let for_surges = match settings {
+            let for_surges = match (settings.surge, settings.surges_rollouts) {
                 (SurgeMode::Off, _) => Vec::new(),
                 (_, false) => FOR_SURGE.to_vec(),
                 (_, true) => [FOR_SURGE, FOR_ARGO].concat(),
@@ -534,12 +533,12 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use drydock_analysis::installation::components::NAME_LABEL;
     use drydock_machinery::clock::SystemClock;
 
     use super::*;
     use crate::connection::api::typed;
     use crate::testing::mock;
-    use drydock_analysis::installation::components::NAME_LABEL;
 
     /// An installation whose API works, with the bridge's webhook and two ready controllers.
     async fn with_two_controllers() -> Facts {

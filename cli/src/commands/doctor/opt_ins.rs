@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drydock_drain::settings::Settings;
 use drydock_drain::surge::{self, ArgoRollout, SurgeMode, WorkloadList};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
@@ -11,7 +12,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::checks::{Facts, Read};
-use super::rehearsal::SurgeSettings;
 use crate::connection::api::{ApiKind, Session, optional};
 
 #[derive(Default, Deserialize)]
@@ -32,15 +32,11 @@ fn has_opted_in(object: &ObjectMeta) -> bool {
 }
 
 /// Whether surges need an opt-in, and no list, Namespace, workload or HPA has one. False if that is unknown.
-pub(super) async fn are_absent(
-    session: &Session,
-    facts: &Facts,
-    (mode, surges_rollouts): SurgeSettings,
-) -> bool {
+pub(super) async fn are_absent(session: &Session, facts: &Facts, settings: &Settings) -> bool {
     let Ok(namespaces) = &facts.namespaces else {
         return false;
     };
-    if mode != SurgeMode::Annotated
+    if settings.surge != SurgeMode::Annotated
         || !facts.surge_workloads.entries().is_empty()
         || namespaces.iter().any(|one| has_opted_in(&one.metadata))
     {
@@ -50,7 +46,7 @@ pub(super) async fn are_absent(
         Box::pin(any::<Deployment>(session)),
         Box::pin(any::<StatefulSet>(session)),
         Box::pin(any::<HorizontalPodAutoscaler>(session)),
-        Box::pin(async { Ok(surges_rollouts && any::<ArgoRollout>(session).await?) }),
+        Box::pin(async { Ok(settings.surges_rollouts && any::<ArgoRollout>(session).await?) }),
     );
     matches!(found, Ok((false, false, false, false)))
 }
@@ -170,7 +166,15 @@ mod tests {
                 }
             });
             assert_eq!(
-                are_absent(&session, &protected(), (mode, true)).await,
+                are_absent(
+                    &session,
+                    &protected(),
+                    &Settings {
+                        surge: mode,
+                        ..Settings::default()
+                    }
+                )
+                .await,
                 expected,
                 "{case}"
             );

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drydock_analysis::kubectl_filter::{FilteredPods, exceeded_limit, filter};
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_client::reason::Reason;
 use drydock_connect::objects::Api;
@@ -22,10 +23,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 
-use crate::args::DrainFlags;
-use crate::args::selectors;
-use crate::cluster::cordon;
-use crate::cluster::{maintenance, read};
+use crate::args::{DrainFlags, selectors};
+use crate::cluster::{cordon, maintenance, predictions, read};
 use crate::connection::api::{DryRun, Session};
 use crate::connection::concurrent::try_each;
 use crate::error::Error;
@@ -35,7 +34,6 @@ use crate::views::progress::{DrainSnapshot, is_routine};
 use crate::wait::interrupt::{interruptible, within};
 use crate::wait::poll_pause::PollPause;
 use crate::wait::{Poller, REPEAT};
-use drydock_analysis::kubectl_filter::{FilteredPods, exceeded_limit, filter};
 
 /// The poll interval, the same as kubectl's.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -95,6 +93,7 @@ type PendingPods<'a> = BTreeMap<&'a str, &'a Pod>;
 impl CompatibleDrain<'_> {
     async fn all_nodes(&mut self) -> Result<(), Error> {
         let nodes = cordon::cordon_all(self.session, &self.flags.nodes, &self.flags.reason).await?;
+        predictions::warn_of_quorum(self.session, &nodes, &self.spec, self.clock).await;
         let (mut failed, mut errors) = (Vec::new(), Vec::new());
         for node in &nodes {
             let (uid, node) = (node.uid(), node.name_any());

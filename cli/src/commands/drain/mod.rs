@@ -2,6 +2,7 @@
 
 pub(super) mod compatible;
 
+use drydock_analysis::node_state;
 use drydock_client::nodemaintenance::{HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_drain::plan::custom_entries;
 use drydock_machinery::clock::Clock;
@@ -10,10 +11,9 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::preflight;
 use crate::args::{DrainFlags, NodesFlags};
 use crate::cluster::maintenance::{self, has_ended, hashed_name, is_active, name_for};
-use crate::cluster::{installation, read};
+use crate::cluster::{installation, predictions, read};
 use crate::connection::api::{DryRun, Session, merged, optional, typed};
 use crate::error::Error;
 use crate::follow::{DrainGoal, follow};
@@ -21,7 +21,6 @@ use crate::output::{abridged, print, print_as};
 use crate::terminal::{Terminal, note, quoted, wrap_untrusted};
 use crate::views::progress::DrainSnapshot;
 use crate::views::protected;
-use drydock_analysis::node_state;
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
     let given = NodeMaintenanceSpec {
@@ -121,6 +120,7 @@ async fn start(
     })?;
     let spec: NodeMaintenanceSpec = typed(merged(&json!(found.spec), &changes)?)?;
     if spec == found.spec {
+        predictions::warn_of_quorum(session, &nodes.unwrap_or_default(), &spec, clock).await;
         return Ok((name, object.unwrap_or_default(), "is draining already"));
     }
     let done = if found.spec.stage == Stage::Drain {
@@ -174,14 +174,14 @@ async fn summarize(
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     let losses = async {
-        let names: Vec<String> = nodes?.iter().map(Node::name_any).collect();
-        if names.is_empty() {
+        let nodes = nodes?;
+        if nodes.is_empty() {
             return Ok(vec![format!(
                 "Warning: the selector matches no node. The maintenance {name} drains every node that matches later, \
                  until you cancel it."
             )]);
         }
-        let (facts, warnings) = preflight::losses(session, &names, spec, clock).await?;
+        let (facts, warnings) = predictions::before_drain(session, &nodes, spec, clock).await?;
         if is_new {
             protected::refuse(&facts, false)?;
         }

@@ -5,8 +5,7 @@ use kube::api::ListParams;
 
 use crate::args::ExplainFlags;
 use crate::cluster::read::list_nodes;
-use crate::cluster::rollouts::job;
-use crate::cluster::rollouts::{observe, own_nodes, postponed};
+use crate::cluster::rollouts::{job, observe, own_nodes, postponed};
 use crate::connection::api::Session;
 use crate::error::Error;
 use crate::output::print_as_or;

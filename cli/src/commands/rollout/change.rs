@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::node_state;
 use drydock_client::noderollout::{ActionResult, NodeRollout, Phase, Retry};
 use drydock_drain::nodes::NodeSelection;
 use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_retried, uses_exec};
@@ -26,7 +27,6 @@ use crate::error::Error;
 use crate::output::{abridged, print_as_or};
 use crate::terminal::{note, printable, quoted};
 use crate::views::rollout::progress::{RolloutProgress, RolloutState};
-use drydock_analysis::node_state;
 
 /// How many times a patch is retried after a conflict. Each status update by the controller can cause one.
 const TRIES: usize = 10;

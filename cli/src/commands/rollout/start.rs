@@ -8,8 +8,10 @@
 use std::collections::BTreeSet;
 
 use drydock_analysis::preflight::{ClusterFacts, protected_pods};
-use drydock_client::noderollout::USES_EXEC_ANNOTATION;
-use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
+use drydock_client::noderollout::{
+    Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts, USES_EXEC_ANNOTATION,
+};
+use drydock_drain::plan::custom_entries;
 use drydock_drain::rollout::{PostponedNodes, uses_exec};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};
@@ -26,10 +28,8 @@ use super::preview::Preview;
 use super::{gates, waits};
 use crate::args::{Format, StartFlags};
 use crate::cluster::maintenance::{hashed_name, until};
-use crate::cluster::read;
-use crate::cluster::rollouts::job;
-use crate::cluster::rollouts::{own_nodes, postponed};
-use crate::commands::check;
+use crate::cluster::rollouts::{job, own_nodes, postponed};
+use crate::cluster::{predictions, read};
 use crate::connection::api::{DryRun, Session, merged, optional, typed};
 use crate::error::Error;
 use crate::output::{print, print_as};
@@ -37,13 +37,12 @@ use crate::terminal::{note, printable, quoted};
 use crate::views::protected;
 use crate::views::rollout::progress::{RolloutProgress, RolloutState, describe};
 use crate::wait::interrupt::interruptible;
-use drydock_drain::plan::custom_entries;
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
     Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
     let nodes = read::nodes(session, &flags.nodes).await?;
-    let facts = Box::pin(check::before_rollout(session, &nodes, &given, clock)).await;
+    let facts = Box::pin(predictions::before_rollout(session, &nodes, &given, clock)).await;
     let (object, done) = start(session, flags, &name, &given, &nodes, facts.as_ref()).await?;
     let rollout: NodeRollout = typed(&object)?;
     if flags.exec.is_some() && session.dry_run == DryRun::None {

@@ -13,9 +13,11 @@ mod watch;
 use std::cell::RefCell;
 use std::time::Duration;
 
+use drydock_analysis::preflight::check::UpgradeScenario;
 use drydock_connect::Target;
 use drydock_connect::objects::Api;
 use drydock_drain::node_drain::OtherDrain;
+use drydock_drain::text::hints::DOCTOR;
 use drydock_drain::text::plain_names;
 use drydock_machinery::clock::Clock;
 use http::{Response, StatusCode};
@@ -26,21 +28,19 @@ use self::routes::{Query, json, text};
 use self::server::Server;
 use self::state::{State, state};
 use self::watch::watch;
-use super::check;
 use crate::args::CheckFlags;
 use crate::cluster::explain::{ExplainOutput, ExplainTarget, explain_subject};
-use crate::cluster::history;
 use crate::cluster::maintenance::explain_deleted_node;
 use crate::cluster::other_blockers::other_blockers;
-use crate::cluster::{installation, read};
+use crate::cluster::{history, installation, predictions, read};
 use crate::connection::api::Session;
 use crate::error::Error;
+use crate::files::values;
 use crate::output::print;
 use crate::terminal::{note, printable};
 use crate::views::forecast::Detail;
 use crate::views::other_drains::marked_nodes;
 use crate::views::standing::Standing;
-use drydock_drain::text::hints::DOCTOR;
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);
@@ -109,17 +109,24 @@ pub(super) async fn run(
             doctor: session.for_same_cluster(DOCTOR),
             state: state(&cache.borrow(), same_cluster, session.cluster_time(clock)),
         }),
-        Query::Check => match Box::pin(check::of_cluster(
-            session,
-            namespace,
-            &CheckFlags::default(),
-            clock,
-        ))
-        .await
-        {
-            Ok(forecast) => json(&forecast.summary(Detail::Brief)),
-            Err(error) => failure(error),
-        },
+        Query::Check => {
+            let scope = predictions::all_nodes(namespace);
+            match Box::pin(predictions::upgrade(
+                session,
+                scope,
+                UpgradeScenario::default(),
+                clock,
+            ))
+            .await
+            {
+                Ok((mut forecast, _)) => {
+                    forecast.values.command =
+                        session.for_same_cluster(&values::command(namespace, &CheckFlags::default()));
+                    json(&forecast.summary(Detail::Brief))
+                }
+                Err(error) => failure(error),
+            }
+        }
         Query::Report => match Box::pin(history::of_period(session, None, namespace, None, clock)).await {
             Ok(report) => json(&report.summary([MAX_HARMS; 3], false)),
             Err(error) => failure(error),
@@ -259,7 +266,7 @@ async fn notice_stopped_drains(session: &Session, cache: &RefCell<Cache>, clock:
     loop {
         tokio::time::sleep(BLOCKERS_INTERVAL).await;
         if !before.is_empty()
-            && let Some(deadline) = installation::bridge_deadline(session).await
+            && let Some(deadline) = installation::settings(session).await.bridge_deadline
         {
             cache.borrow_mut().bridge_deadline = Some(deadline);
         }

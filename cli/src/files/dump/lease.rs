@@ -1,14 +1,13 @@
 //! Finds the Lease of Drydock's controller in a dump. Its name is not enough, since a tenant can give a Lease any name.
 
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, NAME_LABEL};
+use drydock_analysis::installation::liveness::{CONTROLLER, lease_namespace};
 use drydock_analysis::preflight::PackedPod;
 use drydock_machinery::names::API_SERVICE;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::api::Objects;
-use drydock_analysis::installation::components::DEFAULT_NAMESPACE;
-use drydock_analysis::installation::components::NAME_LABEL;
-use drydock_analysis::installation::liveness::{CONTROLLER, lease_namespace};
 
 /// When the controller last renewed its Lease.
 pub(super) fn last_renewal(objects: &Objects, pods: &[PackedPod]) -> Option<Timestamp> {

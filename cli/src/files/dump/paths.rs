@@ -1,9 +1,9 @@
 //! Finds and names the files that `check` reads.
 
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::terminal::{note, printable};
-use std::{fs, io};
 
 pub(super) fn name_of(path: &Path) -> String {
     if path == Path::new("-") {

@@ -1,5 +1,4 @@
-use std::assert_matches;
-use std::fs;
+use std::{assert_matches, fs};
 
 use serde_json::json;
 

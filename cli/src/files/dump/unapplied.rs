@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use drydock_analysis::manifests::{Manifest, WORKLOADS};
 use drydock_analysis::packed::PackedText;
 use drydock_analysis::preflight::PackedPod;
 use drydock_connect::objects::decode;
@@ -13,31 +14,32 @@ use drydock_machinery::codec::yaml;
 use serde_json::Value;
 
 use super::kinds::{self, KnownKind};
+use crate::error::Error;
 use crate::output::abridged;
+use crate::terminal::printable;
 
-/// The kinds of which `check` makes pods.
-pub(crate) const WORKLOADS: [&str; 3] = ["Deployment", "StatefulSet", "Rollout"];
 const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 /// How many kinds that `check` does not read are remembered.
 const MAX_OTHER_KINDS: usize = 200;
 
-pub(crate) struct Manifest {
-    pub(crate) kind: &'static str,
+/// A [`Manifest`] as text, which takes far less memory. A dump may have many objects that only look like manifests.
+struct PackedManifest {
+    kind: &'static str,
     /// Empty if the manifest has none.
-    pub(crate) namespace: String,
-    pub(crate) name: String,
-    pub(crate) json: PackedText,
+    namespace: String,
+    name: String,
+    json: PackedText,
     /// The template that Helm names above the manifest, or else the file that was read.
-    pub(crate) file: String,
+    file: String,
 }
 
 #[derive(Default)]
 pub(crate) struct Unapplied {
-    pub(crate) manifests: Vec<Manifest>,
+    manifests: Vec<PackedManifest>,
     /// The kinds that occur, but that `check` does not read.
     pub(crate) other_kinds: BTreeSet<String>,
     /// Why the manifests cannot be judged. Beside a dump, that does not matter.
-    pub(crate) fault: Option<String>,
+    fault: Option<String>,
     /// Describes the first object that has a UID or a resourceVersion.
     pub(super) first_stored: Option<String>,
     /// The file that is being read.
@@ -46,6 +48,21 @@ pub(crate) struct Unapplied {
 }
 
 impl Unapplied {
+    /// The manifests, and the kinds of the other documents.
+    pub(crate) fn parse(self) -> Result<(impl Iterator<Item = Manifest>, BTreeSet<String>), Error> {
+        if let Some(fault) = self.fault {
+            return Err(Error::Dump(printable(&fault)));
+        }
+        let manifests = self.manifests.into_iter().map(|one| Manifest {
+            kind: one.kind,
+            namespace: one.namespace,
+            name: one.name,
+            value: without_nulls(&one.json.text()),
+            file: one.file,
+        });
+        Ok((manifests, self.other_kinds))
+    }
+
     pub(super) fn begin_file(&mut self, name: String) {
         (self.file, self.helm_source) = (name, None);
     }
@@ -93,7 +110,7 @@ impl Unapplied {
     ) {
         let kind = known.resource.kind.as_str();
         if !is_stored {
-            self.manifests.push(Manifest {
+            self.manifests.push(PackedManifest {
                 kind,
                 namespace: namespace.clone(),
                 name: name.clone(),
@@ -189,7 +206,7 @@ fn only_lists(file: &Path, entries: &[PathBuf]) -> bool {
 }
 
 /// Parses a manifest, and drops its nulls. A template leaves one for each value that is not set, and Kubernetes accepts that.
-pub(crate) fn without_nulls(json: &str) -> Value {
+pub(super) fn without_nulls(json: &str) -> Value {
     fn prune(value: &mut Value) -> bool {
         match value {
             Value::Object(fields) => fields.retain(|key, field| {

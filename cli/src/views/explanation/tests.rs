@@ -497,9 +497,9 @@ fn an_only_writer_is_offered_the_opt_in_where_that_helps_and_never_a_second_repl
         Workloads::new(&[typed(web)], &[], &[], &[])
     };
     scene.related.workloads = web("nfs", json!({}));
-    scene.related.surge = SurgeMode::Off;
+    scene.related.settings.surge = SurgeMode::Off;
     scene.says("PDB", "surge=always");
-    scene.related.surge = SurgeMode::Annotated;
+    scene.related.settings.surge = SurgeMode::Annotated;
     scene.says("surge=always", "2 replicas");
     let uid = scene
         .pod

@@ -3,24 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::installation::bridge::InstallationState;
 use drydock_analysis::preflight::check::{UpgradeEffect, WorkloadPrediction};
 use drydock_drain::text::hints::DOCTOR;
-use serde::Serialize;
 
 use super::Forecast;
 use crate::output::abridged;
-
-/// Whether Drydock is installed, and whether the evictions of other programs wait for it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) enum InstallationState {
-    #[default]
-    NotInstalled,
-    /// Drydock is installed, but has no working eviction bridge.
-    Installed,
-    Bridged,
-    /// Drydock is installed, but the state of its bridge could not be read, usually for lack of permission.
-    Unknown,
-}
 
 impl Forecast {
     /// Describes the installation for the summary's heading.
@@ -30,6 +18,9 @@ impl Forecast {
         let excluded = &self.unbridged_namespaces;
         match (self.installation, &self.bridge_failure) {
             (_, Some(failure)) => format!("{BYPASSED}. {failure} Find the cause with {DOCTOR}."),
+            (InstallationState::NotInstalled, _) if self.values.has_file => {
+                "Drydock is not installed, so check assumes the chart's defaults with your values.".to_owned()
+            }
             (InstallationState::NotInstalled, _) => {
                 "Drydock is not installed, so check assumes the chart's defaults.".to_owned()
             }

@@ -12,6 +12,8 @@ mod summary;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::installation::bridge::InstallationState;
+use drydock_analysis::manifests::JudgedManifests;
 use drydock_analysis::preflight::check::{
     Assumption, DrainerKind, NEVER_BEGUN, UpgradeEffect, UpgradeOutcome, UpgradePrediction,
     WorkloadPrediction,
@@ -20,7 +22,6 @@ use drydock_analysis::preflight::{Check, Severity};
 use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
-pub(crate) use self::bridge::InstallationState;
 pub(crate) use self::opt_in::ChartValues;
 use self::summary::{CauseGroup, OptIn, Section};
 pub(crate) use self::summary::{Detail, Summary};
@@ -100,43 +101,9 @@ pub(crate) struct Forecast {
     pub(crate) manifests: Option<JudgedManifests>,
 }
 
-/// What was judged, if the input is manifests.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct JudgedManifests {
-    pub(crate) workloads: usize,
-    /// The kinds and the workloads that were not judged.
-    pub(crate) left_out: Vec<String>,
-}
-
 type WorkloadFinding<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
 
 impl Forecast {
-    /// Whether `is_failure` holds for any finding that is not accepted. `is_failure` gets the finding's outcome, and whether the
-    /// finding is a warning.
-    ///
-    /// This assumes that another program drains the nodes. So the outcomes with Drydock count only if the bridge works, and
-    /// otherwise those without Drydock count.
-    pub(crate) fn fails(&self, is_failure: impl Fn(UpgradeOutcome, bool) -> bool) -> bool {
-        let with = match self.installation {
-            InstallationState::Bridged => DrainerKind::Drydock,
-            InstallationState::NotInstalled | InstallationState::Installed | InstallationState::Unknown => {
-                DrainerKind::KubectlDrain
-            }
-        };
-        let mut effects = self.upgrade.workloads.iter().flat_map(|one| &one.findings);
-        effects.any(|effect| {
-            // Take warnings from the prediction with Drydock even without a bridge, since those are the warnings that the summary
-            // prints.
-            let column = if effect.is_warning {
-                DrainerKind::Drydock
-            } else {
-                with
-            };
-            effect.with == column && !effect.is_accepted && is_failure(effect.outcome, effect.is_warning)
-        })
-    }
-
     /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way. Those
     /// that are proposed to opt in have a section of their own.
     fn outcome_section(

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::installation::bridge::InstallationState;
 use drydock_analysis::preflight::check::{Assumption, UpgradeOutcome, WorkloadPrediction};
 use drydock_drain::surge::{SURGE_ANNOTATION, WorkloadList};
 
 use super::Forecast;
-use super::bridge::InstallationState;
 use super::summary::{Detail, OptIn};
 use crate::output::{by_namespace, counted};
 use crate::terminal::printable;
@@ -21,6 +21,8 @@ pub(crate) struct ChartValues {
     pub(crate) listed: Option<WorkloadList>,
     /// Drydock's namespace, if it is known.
     pub(crate) namespace: Option<String>,
+    /// Whether `--values` names a file.
+    pub(crate) has_file: bool,
     /// The command that prints the values.
     pub(crate) command: String,
 }

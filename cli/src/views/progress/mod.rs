@@ -15,6 +15,7 @@ pub(crate) mod screen;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::installation::liveness::{ControllerLiveness, WAITS_FOR_LEADER};
 use drydock_analysis::missing_nodes::MissingNodes;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, EvictionRequest, IMPERATIVE_EVICTION};
 use drydock_client::nodemaintenance::{
@@ -25,7 +26,7 @@ use drydock_drain::maintenance::{agent, node_record};
 use drydock_drain::nodes::is_cordoned;
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pods::{PodProfile, is_daemon_set_pod, pod_fields};
-use drydock_drain::text::hints::hint;
+use drydock_drain::text::hints::{CONTROLLER_DOWN, hint};
 use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -33,8 +34,6 @@ use serde::Serialize;
 
 use crate::terminal::same_cluster::SameCluster;
 use crate::terminal::{printable, wrap};
-use drydock_analysis::installation::liveness::{ControllerLiveness, WAITS_FOR_LEADER};
-use drydock_drain::text::hints::CONTROLLER_DOWN;
 
 /// The state of a drain at one moment.
 #[derive(Debug, Clone, PartialEq, Serialize)]

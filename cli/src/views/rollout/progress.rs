@@ -4,10 +4,13 @@
 //! done or has failed. The trigger is a condition that a node must match to be drained.
 
 use drydock_analysis::explain::Blocked;
+use drydock_analysis::installation::liveness::ControllerLiveness;
+use drydock_analysis::restored::is_restored;
 use drydock_client::noderollout::{
     Action, BLOCKED, BlockedReason, COMPLETE, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
 };
 use drydock_drain::rollout::{condition, entries, is_complete, is_retried};
+use drydock_drain::text::hints::CONTROLLER_DOWN;
 use drydock_drain::text::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -16,9 +19,6 @@ use serde::Serialize;
 
 use super::settings::{Setting, TRIGGER, settings};
 use crate::output::abridged;
-use drydock_analysis::installation::liveness::ControllerLiveness;
-use drydock_analysis::restored::is_restored;
-use drydock_drain::text::hints::CONTROLLER_DOWN;
 
 /// A rollout's state. The variants are ordered by urgency, the most urgent first. The JSON output uses their names, and people
 /// see [`RolloutProgress::display_state`].

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_connect::flags::{List, items};
-use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting, is_being_drained};
+use drydock_drain::node_drain::{DeadlineSetting, is_being_drained};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::dns_label_errors;
 use jiff::SignedDuration;
@@ -147,8 +147,7 @@ impl Register for Flags {
         register_expiring_requester(registry, "evictionbridge", REQUESTER, lifetime);
         record::register(registry);
         exemptions::register(registry, items(&self.eviction_bridge_unprotected_managers));
-        let deadline = self.eviction_bridge_deadline.filter(|_| self.eviction_bridge);
-        registry.lease_annotation(DEADLINE_ANNOTATION, deadline.map_or_default(|it| it.to_string()));
+        let deadline = self.deadline();
         let namespace = self.self_test_namespace().filter(|_| self.eviction_bridge);
         self_test::register(
             registry,
@@ -163,6 +162,11 @@ impl Register for Flags {
 }
 
 impl Flags {
+    /// `None` also if the bridge is off.
+    pub(crate) fn deadline(&self) -> Option<DeadlineSetting> {
+        self.eviction_bridge_deadline.filter(|_| self.eviction_bridge)
+    }
+
     fn self_test_namespace(&self) -> Option<&str> {
         let namespace = self.eviction_bridge_self_test_namespace.as_deref();
         namespace.filter(|namespace| !namespace.is_empty())

@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use drydock_drain::pods::scheduling_gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid_annotation};
+use drydock_drain::pods::scheduling_gate::{DRAIN_ANNOTATION, invalid_annotation};
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -28,14 +28,13 @@ pub(crate) struct Flags {
     /// Serve the mutating webhook /admit/daemonset-pods, which adds a scheduling gate to DaemonSet pods so that
     /// DaemonSets can be drained step by step. If false, the controller removes any remaining gates.
     #[arg(long, env = "DRYDOCK_DAEMONSET_GATE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    daemonset_gate: bool,
+    pub(crate) daemonset_gate: bool,
 }
 
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
         register_releaser(registry, self.daemonset_gate);
-        registry.lease_annotation(LEASE_ANNOTATION, self.daemonset_gate.to_string());
         if !self.daemonset_gate {
             return;
         }

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::surge::{
-    ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, MinReplicasRaise, SurgeMode, TIMEOUT_ANNOTATION,
-    WORKLOADS_ANNOTATION, WorkloadList,
-};
+use drydock_drain::settings::Settings;
+use drydock_drain::surge::{MaxSurge, MinReplicasRaise, SurgeMode, WorkloadList};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::WorkloadCaches;
@@ -57,6 +55,20 @@ pub(crate) struct Flags {
     max_surge: Option<MaxSurge>,
 }
 
+impl Flags {
+    /// The chart's defaults, with these flags for surges.
+    pub(crate) fn settings(&self) -> Settings {
+        Settings {
+            surge: self.surge,
+            surge_workloads: self.surge_workloads.clone(),
+            surges_rollouts: self.surge_argo_rollouts,
+            max_surge: self.max_surge,
+            surge_timeout: self.surge_timeout.0,
+            ..Settings::default()
+        }
+    }
+}
+
 impl Register for Flags {
     fn validate(&self) -> Result<(), InvalidFlag> {
         if self.surge_timeout.0.is_zero() {
@@ -72,17 +84,7 @@ impl Register for Flags {
     }
 
     fn register(self, registry: &mut Registry) {
-        registry.lease_annotation(MODE_ANNOTATION, self.surge.to_string());
         let listed = self.surge_workloads.unwrap_or_default();
-        registry.lease_annotation(WORKLOADS_ANNOTATION, listed.to_string());
-        registry.lease_annotation(
-            ARGO_ROLLOUTS_ANNOTATION,
-            if self.surge_argo_rollouts { "true" } else { "" },
-        );
-        registry.lease_annotation(
-            TIMEOUT_ANNOTATION,
-            format!("{}ms", self.surge_timeout.0.as_millis()),
-        );
         let cluster = Arc::new(WorkloadCaches::watch(
             registry,
             (self.surge, listed),

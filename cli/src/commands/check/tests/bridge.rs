@@ -1,7 +1,7 @@
 //! Tests of `check` where the bridge (our eviction webhook) is installed, but does not protect a workload.
 
 use drydock_analysis::preflight::check::UpgradeOutcome;
-use drydock_drain::self_test::FAILURE_ANNOTATION;
+use drydock_drain::self_test::{FAILURE_ANNOTATION, NAMESPACE_FLAG};
 use drydock_machinery::names::API_SERVICE;
 
 use super::*;
@@ -128,5 +128,75 @@ async fn a_self_test_in_a_namespace_that_the_webhook_does_not_select_proves_noth
             "{text}"
         );
         assert_eq!(text.contains(NAMESPACE_FLAG), !counts, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn values_can_take_protection_away_but_mend_no_bridge() {
+    let mut working = bridged("kube-system");
+    working.pdb("shop/web", 1, 1);
+    let mut broken = working.clone();
+    broken.0.as_object_mut().unwrap().remove(WEBHOOK);
+    for (objects, values, expected) in [
+        (&working, "surge: {mode: annotated}", ExitStatus::Success),
+        (&working, "surge: {mode: off}", ExitStatus::Blocked),
+        (&working, "bridge: {mode: off}", ExitStatus::Blocked),
+        (
+            &working,
+            "bridge: {excludedNamespaces: [shop]}",
+            ExitStatus::Blocked,
+        ),
+        (
+            &broken,
+            "bridge: {mode: drains, excludedNamespaces: []}",
+            ExitStatus::Blocked,
+        ),
+    ] {
+        let forecast = values_file::with_values(objects, values, |_| false)
+            .await
+            .unwrap();
+        assert_eq!(exit_status(&forecast), expected, "{values}");
+    }
+}
+
+#[tokio::test]
+async fn without_drydock_a_bridge_that_is_off_promises_nothing() {
+    let mut objects = bridged("kube-system");
+    objects.0.as_object_mut().unwrap().remove(DRYDOCK);
+    for (mode, expected) in [
+        ("drains", UpgradeOutcome::Unharmed),
+        ("off", UpgradeOutcome::Down),
+    ] {
+        let values = format!("bridge: {{mode: {mode}}}");
+        let forecast = values_file::with_values(&objects, &values, |_| false)
+            .await
+            .unwrap();
+        assert_eq!(forecast.upgrade.workloads[0].drydock, expected, "{mode}");
+    }
+}
+
+#[tokio::test]
+async fn each_object_of_the_installation_is_read_once() {
+    static PATHS: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+    let mut objects = bridged("kube-system");
+    let service = format!("/apis/apiregistration.k8s.io/v1/apiservices/{API_SERVICE}");
+    objects.0[&service] = json!({"spec": {"service": {"namespace": "drydock-system", "name": "server"}}});
+    let record: fn(&str) -> bool = |path| {
+        PATHS.lock().unwrap().push(path.to_owned());
+        false
+    };
+    objects.0["/api/v1/namespaces/drydock-system/services/server"] = json!({});
+    objects.check(None, record).await.unwrap();
+    for object in [&service, LEASE, WEBHOOK] {
+        assert_eq!(
+            PATHS
+                .lock()
+                .unwrap()
+                .iter()
+                .filter(|path| *path == object)
+                .count(),
+            1,
+            "{object}"
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use drydock_drain::surge::{MODE_ANNOTATION, WORKLOADS_ANNOTATION};
+use drydock_drain::settings::{MODE_ANNOTATION, WORKLOADS_ANNOTATION};
 use drydock_machinery::names::API_SERVICE;
 use tempfile::NamedTempFile;
 
@@ -37,7 +37,7 @@ fn file(text: &str) -> NamedTempFile {
     file
 }
 
-async fn with_values(
+pub(super) async fn with_values(
     objects: &Objects,
     text: &str,
     is_forbidden: fn(&str) -> bool,
@@ -55,12 +55,8 @@ async fn with_values(
 
 fn entries(forecast: &Forecast) -> Vec<String> {
     let printed = file(&values::render(forecast).unwrap());
-    values::read(printed.path())
-        .unwrap()
-        .workloads
-        .unwrap()
-        .entries()
-        .to_vec()
+    let settings = Settings::default().with_values(&values::read(printed.path()).unwrap());
+    settings.unwrap().listed().entries().to_vec()
 }
 
 /// The workloads that stay up because they are listed.

@@ -1,10 +1,10 @@
 //! Checks that kube-apiserver has the flags of the aggregation layer. kube-apiserver publishes most of them in a `ConfigMap`:
 //! <https://github.com/kubernetes/kubernetes/tree/v1.37.2/pkg/controlplane/controller/clusterauthenticationtrust>
 
+use drydock_analysis::installation::components;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::{Check, Facts, Finding, Fix, SERVER};
-use drydock_analysis::installation::components;
 
 pub(super) const CHECK: Check = Check("Aggregation");
 /// The `ConfigMap` in `kube-system` that tells an aggregated API server how to authenticate kube-apiserver.

@@ -1,10 +1,10 @@
 //! Checks whether scheduled backups are failing, from the Events that Drydock's server records on its `APIService`.
 
+use drydock_analysis::installation::components;
 use drydock_drain::text::times::ago;
 use jiff::Timestamp;
 
 use super::{Check, Facts, Finding, Fix, SERVER};
-use drydock_analysis::installation::components;
 
 const CHECK: Check = Check("Backups");
 const FAILED: &str = "BackupFailed";

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::is_by_name;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::placement::{Pinned, Placement, Volumes};
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::text::hints::BRIDGE_PROBE_POD;
@@ -19,9 +22,6 @@ use super::permissions::cannot_read;
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling};
 use crate::error::Error;
 use crate::output::abridged;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::components::is_by_name;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Bridge");
 /// The preferred namespaces for the probe: every cluster has them, and tenants usually do not control their admission policies.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::stand_in;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
@@ -14,8 +16,6 @@ use rustls::server::ParsedCertificate;
 
 use super::{Check, DEFAULT_NAMESPACE, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK};
 use crate::terminal::quoted;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Certificates");
 /// How long before a certificate expires `doctor` starts to warn. For a short-lived certificate, it starts later.

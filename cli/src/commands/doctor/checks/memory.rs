@@ -1,12 +1,12 @@
 //! Checks that the controller's memory request is large enough for the number of pods in the cluster.
 
+use drydock_analysis::installation::components::{component, main_container};
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::pods::pod_fields;
 use drydock_machinery::policy_expression::Quantity;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
 use super::{Check, Facts, Finding, Fix};
-use drydock_analysis::installation::components::{component, main_container};
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// The controller's memory use in a cluster without pods, from `docs/reference/sizes.md`.
 const BASE_MIB: usize = 35;

@@ -6,6 +6,7 @@
 //!
 //! [host-path]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/volume/hostpath/host_path.go
 
+use drydock_analysis::installation::components;
 use drydock_drain::placement;
 use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -14,7 +15,6 @@ use serde_json::json;
 
 use super::{Check, ETCD, Facts, Finding, Fix, SERVER};
 use crate::terminal::quoted;
-use drydock_analysis::installation::components;
 
 const CHECK: Check = Check("Storage");
 const PROVISIONER: &str = "k8s.io/minikube-hostpath";

@@ -38,6 +38,9 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use drydock_analysis::explain::HookFailure;
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
@@ -63,9 +66,6 @@ pub(crate) use self::causes::keep_causes;
 pub(crate) use self::nodes::cordon_probe;
 use crate::error::Error;
 use crate::terminal::quoted;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::components::{DEFAULT_NAMESPACE, SERVER, WEBHOOK};
-use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness};
 
 pub(crate) const API_SERVICES: [&str; 2] = [API_SERVICE, "v1alpha1.coordination.k8s.io"];
 pub(crate) const INSTALLER: &str = "drydock-installer";

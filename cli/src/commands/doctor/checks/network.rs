@@ -8,6 +8,8 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -17,8 +19,6 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::{Check, Facts, Finding, Fix, INSTALLER, Read, SERVER, pods};
 use crate::connection::api::DRYDOCK;
 use crate::error::Error;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Network");
 const QUESTION: &str = "Whether NetworkPolicies admit new connections from kube-apiserver (Helm: networkPolicy.controlPlane.cidrs)";

@@ -2,7 +2,9 @@
 //!
 //! The bridge is Drydock's admission webhook on evictions.
 
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_analysis::missing_nodes::MissingNodes;
+use drydock_analysis::restored::is_restored;
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, NodeMaintenance, RESTORED, Stage,
 };
@@ -17,8 +19,6 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix};
-use drydock_analysis::installation::liveness::ControllerLiveness;
-use drydock_analysis::restored::is_restored;
 
 const CHECK: Check = Check("Nodes");
 

@@ -1,12 +1,12 @@
 //! Warns if admission would deny a new pod of one of Drydock's own workloads. A policy that was added after the installation does
 //! not affect the running pods, but a pod that a drain evicts then never comes back.
 
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::phrases;
 
 use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS};
 use super::rehearsal::{CHECK, DryRunOutcome, OwnPodAttempt};
 use super::{ETCD, Facts, Finding, Fix, INSTALLER, SERVER};
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(crate) const NODE_AGENT: &str = "drydock-node-agent";
 

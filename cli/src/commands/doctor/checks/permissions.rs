@@ -1,13 +1,13 @@
 //! Checks that the user and Drydock's components have the RBAC permissions that they need.
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::webhooks::AdmissionWebhook;
 use drydock_machinery::names::API_SERVICE;
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
 use crate::terminal::quoted;
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Permissions");
 /// A placeholder for Drydock's namespace in a [`Rule`].

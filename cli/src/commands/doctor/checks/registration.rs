@@ -4,6 +4,7 @@
 //! The installer is the component that registers the `APIService`. The stand-in is an optional endpoint of the installer. While
 //! the server is down, the installer points the `APIService` at the stand-in, so that namespaces can still be deleted.
 
+use drydock_analysis::installation::components;
 use drydock_drain::pods::pod_fields;
 use drydock_drain::stand_in;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,7 +12,6 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, A
 
 use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, Status, aggregation, workloads};
 use crate::error::Error;
-use drydock_analysis::installation::components;
 
 pub(super) const CHECK: Check = Check("APIService");
 const SERVICE_NOT_FOUND: &str = "ServiceNotFound";

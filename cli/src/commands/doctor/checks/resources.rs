@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_machinery::policy_expression::Quantity;
 use k8s_openapi::api::core::v1::{LimitRangeItem, ResourceQuota};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use kube::ResourceExt as _;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, Prerequisites, SERVER};
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Resources");
 

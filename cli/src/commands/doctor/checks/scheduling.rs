@@ -4,12 +4,12 @@
 //! All fail open, so a broken one causes no error that a user would notice. Unlike the eviction webhook, they are not tested with
 //! a dry run, which would not reach them.
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::webhooks::AdmissionWebhook;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use super::{AnyWebhookConfig, Check, Facts, Finding, Fix, Read, WebhookFeature};
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 pub(crate) const PREEMPTION: WebhookFeature = WebhookFeature {
     check: Check("Preemption"),

@@ -1,12 +1,12 @@
 //! Checks that all of Drydock's servers use the same store (the embedded RocksDB or etcd). Also warns if the server seems to have
 //! gone back to the embedded store after a migration to etcd.
 
+use drydock_analysis::installation::components;
 use drydock_drain::pods::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::{Check, ETCD, ETCD_CLIENT, Facts, Finding, Fix, SERVER};
-use drydock_analysis::installation::components;
 
 pub(super) const STORE: Check = Check("Store");
 const CHOOSE: &str = "Choose one store: see docs/operations/etcd.md#if-the-wrong-store-serves.";

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_drain::pods::pod_fields;
 
 use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 const CHECK: Check = Check("Versions");
 pub(super) const PLUGIN: &str = env!("CARGO_PKG_VERSION");

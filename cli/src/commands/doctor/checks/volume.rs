@@ -1,6 +1,7 @@
 //! Finds a pod that cannot start because no node can reach its volume, as after the loss of a machine with a local
 //! volume. A claim is a `PersistentVolumeClaim`.
 
+use drydock_analysis::installation::components;
 use drydock_client::nodemaintenance::NodeSelector;
 use drydock_drain::placement::is_node_ready;
 use drydock_drain::pods::pod_fields;
@@ -12,7 +13,6 @@ use super::{ETCD, Facts, Fix};
 use crate::connection::api::typed;
 use crate::output::abridged;
 use crate::terminal::quoted;
-use drydock_analysis::installation::components;
 
 const STEPS: &str = "docs/operations/backup-restore.md#if-no-node-fits-the-volume";
 /// The names of the server's volumes in its pod.

@@ -1,5 +1,7 @@
 //! Checks that the pods of each of Drydock's components run, and finds the cause if they do not.
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
 use drydock_drain::maintenance::node_release;
 use drydock_drain::placement;
 use drydock_drain::pods::pod_fields;
@@ -10,8 +12,6 @@ use super::volume::out_of_reach;
 use super::{
     Check, ETCD, FIX_API_FIRST, Facts, Finding, FindingOrigin, Fix, INSTALLER, SERVER, Workload, network,
 };
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::liveness::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
 
 pub(super) const ETCD_CHECK: Check = Check("Etcd");
 pub(super) const SERVER_CHECK: Check = Check("Server");

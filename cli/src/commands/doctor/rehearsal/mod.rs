@@ -11,6 +11,7 @@ mod plan;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drydock_analysis::installation::liveness::CONTROLLER;
 use drydock_analysis::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_connect::objects::{self, Api};
@@ -18,6 +19,7 @@ use drydock_drain::autoscalers::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::pods::pod_fields;
 use drydock_drain::requests::request_labels::{BRIDGE_MANAGER, MANAGER};
 use drydock_drain::self_test::NO_UID;
+use drydock_drain::settings::Settings;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use http::Method;
@@ -33,7 +35,6 @@ use kube::{Client, Resource as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-pub(super) use self::plan::SurgeSettings;
 use self::plan::{OwnPod, Plan};
 use super::checks::rehearsal::{
     DryRunAttempt, DryRunOutcome, MAX_NAMESPACES, MAX_WORKLOADS, OwnPodAttempt, Rehearsal, SurgeWrite,
@@ -45,7 +46,6 @@ use crate::connection::api::{Session, optional};
 use crate::connection::concurrent::MOST_CALLS;
 use crate::error::Error;
 use crate::output::counted;
-use drydock_analysis::installation::liveness::CONTROLLER;
 
 /// How many jobs run at a time. Each has one call in flight. One call is left for the other checks of `doctor`.
 const CONCURRENCY: usize = MOST_CALLS - 1;
@@ -102,7 +102,7 @@ struct Rehearser<'a> {
     pod_creators: BTreeMap<&'static str, Account>,
 }
 
-pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSettings) -> Rehearsal {
+pub(super) async fn run(session: &Session, facts: &Facts, settings: &Settings) -> Rehearsal {
     if facts.is_standalone() {
         return Rehearsal {
             as_user: Some(request_as_user(session, facts).await),

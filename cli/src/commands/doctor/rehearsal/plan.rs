@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use drydock_analysis::installation::components;
+use drydock_analysis::installation::components::NAME_LABEL;
 use drydock_analysis::rehearsal::{self, DetachedOwners, PodOwner, SurgeCandidate, SurgeRules};
 use drydock_analysis::trim;
 use drydock_analysis::workloads::{WorkloadSummary, Workloads};
 use drydock_drain::pods;
 use drydock_drain::pods::own_pods::PART_OF;
+use drydock_drain::settings::Settings;
 use drydock_drain::surge::{self, ArgoRollout, SurgeMode, WorkloadList};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
@@ -20,11 +23,6 @@ use crate::commands::doctor::checks::own_pods::{NODE_AGENT, values_section};
 use crate::commands::doctor::checks::rehearsal::Untried;
 use crate::commands::doctor::checks::{Facts, Read, bridge};
 use crate::connection::api::{ApiKind, Session, optional};
-use drydock_analysis::installation::components;
-use drydock_analysis::installation::components::NAME_LABEL;
-
-/// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
-pub(crate) type SurgeSettings = (SurgeMode, bool);
 
 /// What a rehearsal should try.
 pub(super) struct Plan {
@@ -51,13 +49,9 @@ pub(super) struct OwnPod {
 }
 
 impl Plan {
-    pub(super) async fn read(
-        session: &Session,
-        facts: &Facts,
-        (mode, surges_rollouts): SurgeSettings,
-    ) -> Self {
+    pub(super) async fn read(session: &Session, facts: &Facts, settings: &Settings) -> Self {
         let rollouts = async {
-            if !surges_rollouts {
+            if !settings.surges_rollouts {
                 return Ok(Vec::new());
             }
             optional(session.all::<ArgoRollout>(None).await).map(Option::unwrap_or_default)
@@ -87,15 +81,19 @@ impl Plan {
         if let Err(error) = &facts.namespaces {
             note("the dry runs in each namespace", error);
         }
-        let mut rules = listed
-            .ok()
-            .map(|listed| listed.with(mode, &facts.surge_workloads, &rollouts.unwrap_or_default()));
+        let mut rules = listed.ok().map(|listed| {
+            listed.with(
+                settings.surge,
+                &facts.surge_workloads,
+                &rollouts.unwrap_or_default(),
+            )
+        });
         let mut namespaces = by_namespace(facts, rules.as_ref());
         let has_workloads = |namespaces: &[(String, Vec<SurgeCandidate>)]| {
             namespaces.iter().any(|(_, surged)| !surged.is_empty())
         };
         // A new installation has no opt-in, and is where a policy that denies surges should be found.
-        let lacks_opt_in = mode == SurgeMode::Annotated && !has_workloads(&namespaces);
+        let lacks_opt_in = settings.surge == SurgeMode::Annotated && !has_workloads(&namespaces);
         if let Some(listed) = rules.as_mut().filter(|_| lacks_opt_in) {
             listed.0.mode = SurgeMode::All;
             namespaces = by_namespace(facts, Some(listed));

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use drydock_analysis::installation::components::{NAME_LABEL, SERVER};
 use drydock_drain::surge::SurgeMode;
 
 use super::*;
@@ -9,8 +10,6 @@ use crate::commands::doctor::checks::tests::protected;
 use crate::commands::doctor::checks::{Status as Verdict, diagnose, text};
 use crate::terminal::Colour;
 use crate::testing::mock;
-use drydock_analysis::installation::components::NAME_LABEL;
-use drydock_analysis::installation::components::SERVER;
 
 /// The namespace in which a surge has detached the only pod of each Deployment.
 const SURGING: &str = "surging";
@@ -157,7 +156,12 @@ impl Cluster {
             controller: account(CONTROLLER),
             pod_creators: POD_CREATORS.map(|(kind, name)| (kind, account(name))).into(),
         };
-        let plan = Box::pin(Plan::read(&session, &facts, (self.mode, false))).await;
+        let settings = Settings {
+            surge: self.mode,
+            surges_rollouts: false,
+            ..Settings::default()
+        };
+        let plan = Box::pin(Plan::read(&session, &facts, &settings)).await;
         let rehearsal = Box::pin(rehearser.run(&plan)).await;
         facts.rehearsal = Some(rehearsal);
         let report = diagnose(&facts);

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_analysis::restored;
 use drydock_client::nodemaintenance::{MAX_BLOCKERS, NodeMaintenance, Stage};
 use drydock_drain::history::DrainRecord;
 use jiff::Timestamp;
@@ -21,7 +22,6 @@ use crate::terminal::same_cluster::SameCluster;
 use crate::views::data_loss::{DataLossWarning, data_loss_warnings};
 use crate::views::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::views::standing::Standing;
-use drydock_analysis::restored;
 
 /// The most rows that the browser gets in each of these lists: blockers, evictions, and other programs' drains.
 const MAX_ROWS: usize = 200;

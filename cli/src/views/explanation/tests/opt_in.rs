@@ -9,7 +9,7 @@ const ANNOTATE: &str = "kubectl annotate deployment/db -n shop";
 
 fn not_opted_in() -> Scene {
     let mut scene = drained("RollingUpdate");
-    scene.related.surge = SurgeMode::Annotated;
+    scene.related.settings.surge = SurgeMode::Annotated;
     scene
 }
 
@@ -46,10 +46,9 @@ fn without_a_request_the_opt_in_is_all_that_is_needed() {
 #[test]
 fn an_entry_is_named_as_the_source_or_as_unknown() {
     let mut scene = not_opted_in();
-    scene.related.is_surge_assumed = true;
+    scene.related.settings.surge_workloads = None;
     scene.says("Not checked: whether the chart's surge.workloads", "Opted in");
-    scene.related.is_surge_assumed = false;
-    scene.related.surge_workloads = "other/secret,shop/d*".parse().unwrap();
+    scene.related.settings.surge_workloads = "other/secret,shop/d*".parse().ok();
     scene.says("Opted in by the chart's surge.workloads", "secret");
 }
 
@@ -101,7 +100,7 @@ fn an_opt_in_is_advised_only_if_it_would_free_the_pod() {
     scene.says("No opt-in is proposed, since every node is cordoned", ANNOTATE);
     let mut scene = drained("Recreate");
     scene.says("change the strategy to RollingUpdate.", "opt in");
-    scene.related.surge = SurgeMode::Annotated;
+    scene.related.settings.surge = SurgeMode::Annotated;
     scene.says("RollingUpdate, and opt in", ANNOTATE);
 }
 

@@ -11,7 +11,7 @@ pub(super) fn drained(strategy: &str) -> Scene {
     let deployment =
         json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"strategy": {"type": strategy}}});
     let mut scene = Scene::new(Some(replica), None);
-    scene.related.surge = SurgeMode::All;
+    scene.related.settings.surge = SurgeMode::All;
     scene.maintenances.clear();
     scene.node.spec = typed(json!({"unschedulable": true}));
     scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];

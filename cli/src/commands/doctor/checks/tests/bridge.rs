@@ -1,10 +1,11 @@
 //! The bridge (Drydock's eviction webhook) fails open. So if evictions do not reach the bridge, `doctor` must find out why, and
 //! must not call Drydock healthy.
 
+use drydock_analysis::installation::components::NAMESPACE_LABEL;
+
 use super::*;
 use crate::commands::doctor::checks::bridge::probe_namespaces;
 use crate::connection::api::merged;
-use drydock_analysis::installation::components::NAMESPACE_LABEL;
 
 fn namespace(name: &str, team: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {NAMESPACE_LABEL: name, "team": team}}})

@@ -2,74 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_analysis::preflight::check::{
-    DrainerKind, EffectMessage, UpgradeEffect, UpgradeOutcome, UpgradePrediction, WorkloadPrediction,
-};
-use drydock_analysis::preflight::{Check, ClusterFacts, PodSummary};
-use drydock_connect::objects::Unreadable;
 use drydock_drain::pods::pod_fields::workload_of;
 
-use crate::views::unread::{UnreadResource, UnreadResources};
-
-/// The pods that cannot be decoded, as far as their placeholders describe them.
-fn unknown_pods<'a>(
-    facts: &'a ClusterFacts,
-    objects: &'a BTreeSet<Unreadable>,
-) -> impl Iterator<Item = &'a PodSummary> {
-    let pods = objects.iter().filter(|object| object.kind == "Pod");
-    let pods: BTreeSet<_> = pods
-        .map(|pod| (pod.namespace.as_str(), pod.name.as_str()))
-        .collect();
-    facts
-        .pod_summaries()
-        .filter(move |pod| pods.contains(&(pod.namespace(), &*pod.name)))
-}
-
-/// The nodes on which a pod that cannot be decoded uses an unknown amount of room.
-pub(crate) fn nodes_with_unknown_pods(
-    facts: &ClusterFacts,
-    objects: &BTreeSet<Unreadable>,
-) -> BTreeSet<String> {
-    unknown_pods(facts, objects)
-        .map(|pod| pod.node.to_string())
-        .collect()
-}
-
-/// Records the objects as not checked, in one entry for each kind and cause. `namespace` is the one that is checked, if not all are.
-pub(crate) fn summarize(
-    objects: &BTreeSet<Unreadable>,
-    namespace: Option<&str>,
-    unread: &mut UnreadResources,
-) {
-    let mut groups = BTreeMap::<_, (&Unreadable, usize)>::new();
-    for object in objects {
-        let is_decisive = ["Pod", "PodDisruptionBudget"].contains(&object.kind.as_str())
-            && namespace.is_none_or(|name| name == object.namespace);
-        groups
-            .entry((is_decisive, &object.kind, &object.cause))
-            .or_insert((object, 0))
-            .1 += 1;
-    }
-    for ((is_decisive, ..), (first, count)) in groups {
-        let subject = if is_decisive {
-            UnreadResource::Undecodable
-        } else {
-            "an object".into()
-        };
-        match count - 1 {
-            0 => unread.explain(subject, first.to_string()),
-            more => unread.explain(subject, format!("{first}; likewise {more} more")),
-        }
-    }
-}
+use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradePrediction, WorkloadPrediction};
+use crate::checks::Check;
+use crate::preflight::input::facts::{ClusterFacts, Undecodable};
+use crate::preflight::outcomes::outcome::UpgradeOutcome;
 
 /// For each namespace, the first object that concerns it. The empty name stands for all namespaces.
-fn by_namespace<'a>(
-    facts: &'a ClusterFacts,
-    objects: &'a BTreeSet<Unreadable>,
-) -> BTreeMap<&'a str, &'a Unreadable> {
+fn by_namespace(facts: &ClusterFacts) -> BTreeMap<&str, &Undecodable> {
     let (mut first, mut nodes) = (BTreeMap::new(), BTreeMap::new());
-    for object in objects {
+    for object in &facts.undecodable {
         match object.kind.as_str() {
             "Namespace" => first.entry(object.name.as_str()).or_insert(object),
             "Node" => nodes.entry(object.name.as_str()).or_insert(object),
@@ -106,13 +49,10 @@ fn doubt_outages(workload: &mut WorkloadPrediction) {
 
 /// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that an object concerns, with a finding that names the object.
 /// No opt-in is proposed there.
-pub(crate) fn weaken_prediction(
-    upgrade: &mut UpgradePrediction,
-    facts: &ClusterFacts,
-    objects: &BTreeSet<Unreadable>,
-) {
-    let concerned = by_namespace(facts, objects);
-    let with_unknown_pod: BTreeSet<_> = unknown_pods(facts, objects)
+pub(crate) fn weaken(upgrade: &mut UpgradePrediction, facts: &ClusterFacts) {
+    let concerned = by_namespace(facts);
+    let with_unknown_pod: BTreeSet<_> = facts
+        .undecodable_pods()
         .filter_map(|pod| Some((pod.namespace(), workload_of(&pod.metadata)?)))
         .collect();
     for workload in &mut upgrade.workloads {
@@ -145,14 +85,14 @@ pub(crate) fn weaken_prediction(
     }
 }
 
-fn finding(with: DrainerKind, object: &Unreadable) -> UpgradeEffect {
+fn finding(with: DrainerKind, object: &Undecodable) -> UpgradeEffect {
     UpgradeEffect {
         with,
         outcome: UpgradeOutcome::MayBlock,
         check: Check::EvictionFailed,
         cause: "an object that the eviction may depend on cannot be decoded".to_owned(),
         message: EffectMessage {
-            text: format!("{object}."),
+            text: format!("{}.", object.description),
             caveat: None,
         },
         remedy: None,
@@ -164,6 +104,7 @@ fn finding(with: DrainerKind, object: &Unreadable) -> UpgradeEffect {
         is_warning: false,
         is_behind_blocker: false,
         surge_change: None,
+        objection: None,
         is_of_drydock: false,
         doubt: None,
     }

@@ -6,13 +6,11 @@
 use std::collections::BTreeSet;
 
 use drydock_drain::pods::pod_fields;
-use k8s_openapi::api::core::v1::Pod;
 
 use super::outcome::{FindingOutcome, UpgradeOutcome};
 use crate::checks::Check;
 use crate::preflight::cluster::IndexedCluster;
-use crate::preflight::finding::Finding;
-use crate::preflight::finding::Severity::{Notes, Warns};
+use crate::preflight::finding::Severity::Warns;
 use crate::preflight::input::parsed_pod::ParsedPod;
 use crate::preflight::input::scope::TemplateSized;
 use crate::preflight::input::serving::key;
@@ -34,16 +32,23 @@ pub(crate) fn template_sized(cluster: &IndexedCluster<'_>, pods: &[&ParsedPod]) 
     Some(copies.collect::<TemplateSized>()).filter(|all| !all.is_empty())
 }
 
-/// Merges the results for the pods' present size and for their templates' size. `harm` identifies the results that matter. Those
-/// that occur with only one size are passed to `doubt`, with the name of that size.
-fn merge<T, K: Ord>(
-    mut present: Vec<T>,
-    mut template: Vec<T>,
-    harm: impl Fn(&T) -> Option<K>,
-    doubt: impl Fn(&mut T, &str),
-) -> Vec<T> {
+/// Merges the outcomes for the pods' present size and for their templates' size. Harm at only one size becomes uncertain, and
+/// `with_warnings` so does any warning.
+pub(crate) fn merge<'a>(
+    mut present: Vec<FindingOutcome<'a>>,
+    mut template: Vec<FindingOutcome<'a>>,
+    with_warnings: bool,
+) -> Vec<FindingOutcome<'a>> {
+    let harm = |one: &FindingOutcome<'a>| {
+        let warning = Some(one.finding.check).filter(|check| {
+            matches!(check, Check::NoRoom | Check::ReplacementUnschedulable)
+                || (with_warnings && one.is_warning)
+        });
+        (one.outcome != UpgradeOutcome::Unharmed || warning.is_some())
+            .then(|| (key(one.pod), one.outcome, warning))
+    };
     let [of_present, of_template] =
-        [&present, &template].map(|all| all.iter().filter_map(&harm).collect::<BTreeSet<_>>());
+        [&present, &template].map(|all| all.iter().filter_map(harm).collect::<BTreeSet<_>>());
     for one in &mut present {
         if harm(one).is_some_and(|harm| !of_template.contains(&harm)) {
             doubt(one, "its present size");
@@ -57,41 +62,11 @@ fn merge<T, K: Ord>(
     present
 }
 
-fn doubt(finding: &mut Finding, size: &str) {
-    finding.severity = Warns;
-    finding.message = format!(
+fn doubt(one: &mut FindingOutcome<'_>, size: &str) {
+    (one.outcome, one.finding.severity) = (one.outcome.uncertain(), Warns);
+    one.finding.message = format!(
         "If a pod that was resized in place is replaced at {size}, this may happen: {}",
-        finding.message
+        one.finding.message
     );
-    CAUSE.clone_into(&mut finding.cause);
-}
-
-/// Merges the findings of one drain.
-pub(crate) fn merge_findings<'a>(
-    present: Vec<(&'a Pod, Finding)>,
-    template: Vec<(&'a Pod, Finding)>,
-) -> Vec<(&'a Pod, Finding)> {
-    merge(
-        present,
-        template,
-        |(pod, finding)| (finding.severity != Notes).then(|| (key(pod), finding.check, finding.severity)),
-        |(_, finding), size| doubt(finding, size),
-    )
-}
-
-/// Merges the outcomes of one drain in an upgrade.
-pub(crate) fn merge_outcomes<'a>(
-    present: Vec<FindingOutcome<'a>>,
-    template: Vec<FindingOutcome<'a>>,
-) -> Vec<FindingOutcome<'a>> {
-    let harm = |one: &FindingOutcome<'a>| {
-        let lacks_room = Some(one.finding.check)
-            .filter(|check| matches!(check, Check::NoRoom | Check::ReplacementUnschedulable));
-        (one.outcome != UpgradeOutcome::Unharmed || lacks_room.is_some())
-            .then(|| (key(one.pod), one.outcome, lacks_room))
-    };
-    merge(present, template, harm, |one, size| {
-        one.outcome = one.outcome.uncertain();
-        doubt(&mut one.finding, size);
-    })
+    CAUSE.clone_into(&mut one.finding.cause);
 }

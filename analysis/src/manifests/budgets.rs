@@ -4,16 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use drydock_analysis::preflight::SelectorIndex;
 use drydock_drain::budgets::selects;
 use drydock_drain::surge::scaled_up;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::ResourceExt as _;
 
-use super::objects::Objects;
+use super::objects::{InvalidManifests, Objects};
 use super::workloads::Workload;
+use crate::preflight::SelectorIndex;
 
 /// What a PDB selects.
 #[derive(Default)]
@@ -27,20 +26,20 @@ struct Selected {
 pub(super) fn with_status(
     objects: &Objects,
     workloads: &[Workload],
-) -> Result<Vec<PodDisruptionBudget>, String> {
-    let budgets: Vec<PodDisruptionBudget> = objects.all()?;
+) -> Result<Vec<PodDisruptionBudget>, InvalidManifests> {
+    let budgets: Vec<PodDisruptionBudget> = objects.all("PodDisruptionBudget")?;
     let (index, mut selections) = (
         SelectorIndex::of_budgets(&budgets),
         BTreeMap::<_, Selected>::new(),
     );
     for (number, workload) in workloads.iter().enumerate() {
-        for pod in (0..workload.replicas.max(1)).map(|position| workload.pod(position)) {
-            let namespace = pod.namespace().unwrap_or_default();
-            for position in index.candidates(&pod.metadata) {
-                if budgets
-                    .get(position)
-                    .is_some_and(|budget| selects(budget, &namespace, pod.labels()))
-                {
+        for pod in (0..workload.replicas.max(1)).map(|position| workload.identity(position)) {
+            for position in index.candidates(&pod) {
+                if budgets.get(position).is_some_and(|budget| {
+                    pod.labels
+                        .iter()
+                        .any(|labels| selects(budget, workload.namespace(), labels))
+                }) {
                     let selected = selections.entry(position).or_default();
                     selected.pods += usize::from(workload.replicas > 0);
                     selected.replicas.insert(number, workload.replicas);
@@ -54,8 +53,8 @@ pub(super) fn with_status(
         if let Some(fault) = fault(&spec) {
             let key = (
                 "PodDisruptionBudget",
-                budget.namespace().unwrap_or_default(),
-                budget.name_any(),
+                budget.metadata.namespace.unwrap_or_default(),
+                budget.metadata.name.unwrap_or_default(),
             );
             return Err(objects.fault(&key, &format!("is not valid: {fault}")));
         }

@@ -1,11 +1,11 @@
 //! The resources that a report, such as that of `check` or `preflight`, could not read, and so has not checked.
 
-pub(crate) mod unreadable;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use drydock_analysis::preflight::{Doubt, UnreadKind};
+use drydock_connect::objects::Unreadable;
+use drydock_drain::settings::{Settings, Source};
 use serde::{Serialize, Serializer};
 
 /// What could not be read. PDBs, nodes and pods have variants of their own, since a report's verdict depends on them.
@@ -74,6 +74,40 @@ impl UnreadResources {
     pub(crate) fn add_doubts(&mut self, doubts: impl IntoIterator<Item = Doubt>) {
         for subject in doubts.into_iter().filter_map(Doubt::subject) {
             self.explain(subject, "not simulated");
+        }
+    }
+
+    /// Records the objects as not checked, in one entry for each kind and cause. `namespace` is the one that is checked, if not all are.
+    pub(crate) fn add_undecodable(&mut self, objects: &BTreeSet<Unreadable>, namespace: Option<&str>) {
+        let mut groups = BTreeMap::<_, (&Unreadable, usize)>::new();
+        for object in objects {
+            let is_decisive = ["Pod", "PodDisruptionBudget"].contains(&object.kind.as_str())
+                && namespace.is_none_or(|name| name == object.namespace);
+            groups
+                .entry((is_decisive, &object.kind, &object.cause))
+                .or_insert((object, 0))
+                .1 += 1;
+        }
+        for ((is_decisive, ..), (first, count)) in groups {
+            let subject = if is_decisive {
+                UnreadResource::Undecodable
+            } else {
+                "an object".into()
+            };
+            match count - 1 {
+                0 => self.explain(subject, first.to_string()),
+                more => self.explain(subject, format!("{first}; likewise {more} more")),
+            }
+        }
+    }
+
+    /// Records which of an installation's settings are guesses.
+    pub(crate) fn add_guesses(&mut self, settings: &Settings) {
+        if settings.source == Source::Assumed {
+            self.explain("the controller's --surge", format!("assuming {}", settings.surge));
+        }
+        if settings.surge_workloads.is_none() {
+            self.explain("the chart's surge.workloads", "assuming no entries");
         }
     }
 

@@ -9,14 +9,13 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{
     EmptyDirVolumeSource, Node, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec, Volume,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, OwnerReference};
-use kube::ResourceExt as _;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::objects::{Key, Objects, describe, set};
-use crate::files::dump::unapplied::WORKLOADS;
+use super::objects::{InvalidManifests, Key, Objects, WORKLOADS, describe, set};
+use crate::preflight::{PackedPod, ParsedPod, PodPacker};
 
 /// The most pods that are made. Each gets a node.
 const MAX_PODS: usize = 20_000;
@@ -61,7 +60,7 @@ pub(super) struct Workload {
 pub(super) fn scale(
     objects: &mut Objects,
     autoscalers: &[HorizontalPodAutoscaler],
-) -> Result<Vec<Workload>, String> {
+) -> Result<Vec<Workload>, InvalidManifests> {
     let mut minima = BTreeMap::new();
     for one in autoscalers {
         let target = &one.spec.scale_target_ref;
@@ -69,7 +68,7 @@ pub(super) fn scale(
         let minimum = one.spec.min_replicas.unwrap_or(1).max(1).unsigned_abs();
         let key = (
             target.kind.as_str(),
-            one.namespace().unwrap_or_default(),
+            one.metadata.namespace.clone().unwrap_or_default(),
             target.name.clone(),
         );
         let known = minima.entry(key).or_insert(minimum);
@@ -103,7 +102,7 @@ pub(super) fn scale(
             first_ordinal: count(spec.ordinals.start),
             template: spec.template,
         };
-        for (namespace, name) in claims(&workload.pod(0)) {
+        for (namespace, name) in claims(&workload.first_pod()) {
             let key = ("PersistentVolumeClaim", namespace, name);
             if !objects.by_key.contains_key(&key) {
                 objects.leave_out(format!("{} (no manifest)", describe(&key)));
@@ -114,7 +113,7 @@ pub(super) fn scale(
     Ok(workloads)
 }
 
-fn read(objects: &Objects) -> Result<BTreeMap<Key, Spec>, String> {
+fn read(objects: &Objects) -> Result<BTreeMap<Key, Spec>, InvalidManifests> {
     let all = objects
         .by_key
         .iter()
@@ -180,48 +179,71 @@ impl Spec {
 }
 
 impl Workload {
-    /// The replica at this position, on no node yet.
-    pub(super) fn pod(&self, position: usize) -> Pod {
+    pub(super) fn namespace(&self) -> &str {
+        &self.key.1
+    }
+
+    /// The name, the namespace and the labels of the replica at this position. Replicas differ in nothing else but their node.
+    pub(super) fn identity(&self, position: usize) -> ObjectMeta {
         let (kind, namespace, name) = &self.key;
         let ordinal = self.first_ordinal.saturating_add(position);
-        let mut pod = Pod {
-            metadata: self.template.metadata.clone().unwrap_or_default(),
-            spec: self.template.spec.clone(),
-            status: Some(typed(
-                json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}),
-            )),
-        };
-        let (pod_name, owner, labels) = if *kind == "StatefulSet" {
+        let (pod_name, added) = if *kind == "StatefulSet" {
             let pod_name = format!("{name}-{ordinal}");
             let labels = vec![
                 ("statefulset.kubernetes.io/pod-name", pod_name.clone()),
                 ("apps.kubernetes.io/pod-index", ordinal.to_string()),
                 ("controller-revision-hash", format!("{name}-{HASH}")),
             ];
-            (pod_name, (*kind, name.clone()), labels)
+            (pod_name, labels)
         } else {
             let key = if *kind == "Rollout" {
                 "rollouts-pod-template-hash"
             } else {
                 "pod-template-hash"
             };
-            let pod_name = format!("{name}-{}{ordinal}", kind.to_lowercase());
             (
-                pod_name,
-                ("ReplicaSet", format!("{name}-{HASH}")),
+                format!("{name}-{}{ordinal}", kind.to_lowercase()),
                 vec![(key, HASH.to_owned())],
             )
         };
-        pod.labels_mut()
-            .extend(labels.into_iter().map(|(key, value)| (key.to_owned(), value)));
-        (pod.metadata.name, pod.metadata.namespace) = (Some(pod_name), Some(namespace.clone()));
-        pod.metadata.owner_references = Some(vec![OwnerReference {
+        let template = self.template.metadata.as_ref();
+        let mut labels = template.and_then(|one| one.labels.clone()).unwrap_or_default();
+        labels.extend(added.into_iter().map(|(key, value)| (key.to_owned(), value)));
+        ObjectMeta {
+            name: Some(pod_name),
+            namespace: Some(namespace.clone()),
+            labels: Some(labels),
+            ..ObjectMeta::default()
+        }
+    }
+
+    /// The first replica, on no node yet.
+    fn first_pod(&self) -> Pod {
+        let ((kind, _, name), identity) = (&self.key, self.identity(0));
+        let (kind, name) = match *kind {
+            "StatefulSet" => (*kind, name.clone()),
+            _ => ("ReplicaSet", format!("{name}-{HASH}")),
+        };
+        let owner = OwnerReference {
             api_version: "apps/v1".to_owned(),
-            kind: owner.0.to_owned(),
-            name: owner.1,
+            kind: kind.to_owned(),
+            name,
             controller: Some(true),
             ..OwnerReference::default()
-        }]);
+        };
+        let mut pod = Pod {
+            metadata: ObjectMeta {
+                name: identity.name,
+                namespace: identity.namespace,
+                labels: identity.labels,
+                owner_references: Some(vec![owner]),
+                ..self.template.metadata.clone().unwrap_or_default()
+            },
+            spec: self.template.spec.clone(),
+            status: Some(typed(
+                json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}),
+            )),
+        };
         pod.spec.iter_mut().for_each(apply_defaults);
         pod
     }
@@ -247,7 +269,7 @@ fn apply_defaults(spec: &mut PodSpec) {
 pub(super) fn assumed_claims(objects: &Objects, workloads: &[Workload]) -> Vec<PersistentVolumeClaim> {
     let mut used = BTreeSet::new();
     for workload in workloads.iter().filter(|one| one.replicas == 1) {
-        used.extend(claims(&workload.pod(0)));
+        used.extend(claims(&workload.first_pod()));
     }
     used.retain(|(namespace, name)| {
         !objects
@@ -266,32 +288,31 @@ pub(super) fn assumed_claims(objects: &Objects, workloads: &[Workload]) -> Vec<P
 pub(super) fn run(
     workloads: &[Workload],
     known_claims: &[PersistentVolumeClaim],
-) -> (Vec<Node>, impl Iterator<Item = Pod>) {
+) -> serde_json::Result<(Vec<Node>, Vec<PackedPod>)> {
     let exclusive = known_claims.iter().filter(|claim| is_exclusive(claim));
     let exclusive: BTreeSet<_> = exclusive
-        .map(|claim| (claim.namespace().unwrap_or_default(), claim.name_any()))
+        .filter_map(|claim| claim.metadata.namespace.clone().zip(claim.metadata.name.clone()))
         .collect();
-    let (mut places, mut last) = (Vec::new(), 0);
-    for workload in workloads {
-        let is_pinned = TemplateFacts::from(&workload.template).is_pinned;
-        let shares_node = is_pinned || claims(&workload.pod(0)).any(|claim| exclusive.contains(&claim));
-        for position in 0..workload.replicas {
-            last += usize::from(position == 0 || !shares_node);
-            places.push((workload, position, last, is_pinned));
-        }
-    }
     let name = |number: usize| format!("node-{number}");
+    let (mut pods, mut packer, mut last) = (Vec::new(), PodPacker::default(), 0);
+    for workload in workloads.iter().filter(|one| one.replicas > 0) {
+        let (first, is_pinned) = (
+            workload.first_pod(),
+            TemplateFacts::from(&workload.template).is_pinned,
+        );
+        let shares_node = is_pinned || claims(&first).any(|claim| exclusive.contains(&claim));
+        let template = ParsedPod::parse(&serde_json::to_string(&bind(first, name(last + 1), is_pinned))?)?;
+        let places = (0..workload.replicas).map(|position| {
+            last += usize::from(position == 0 || !shares_node);
+            (workload.identity(position), name(last))
+        });
+        pods.extend(packer.replicas(template, places));
+    }
     let nodes = (0..=last).map(name).map(|name| {
         let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
         typed(json!({"metadata": {"name": name, "labels": {HOSTNAME: name}}, "status": status}))
     });
-    let pods = places.into_iter();
-    (
-        nodes.collect(),
-        pods.map(move |(workload, position, node, is_pinned)| {
-            bind(workload.pod(position), name(node), is_pinned)
-        }),
-    )
+    Ok((nodes.collect(), pods))
 }
 
 /// Puts the pod on the node. Of its scheduling constraints, it keeps only what holds in every cluster: that it is pinned to its

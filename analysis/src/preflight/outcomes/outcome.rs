@@ -1,4 +1,4 @@
-//! Turns the findings of one node's drain into outcomes for an upgrade, in which other drains come before and after that drain.
+//! Turns the findings of one drain into outcomes for its workloads. In an upgrade, other drains come before and after that drain.
 //!
 //! A *rollout* is a NodeRollout. A *hook* is an EvictionHook, and its *group* limits how many of its pods are evicted at a time.
 
@@ -25,6 +25,7 @@ use crate::preflight::simulation::budget_advice::operator_that_may_relax;
 use crate::preflight::simulation::endpoints;
 use crate::preflight::simulation::losses::WorkOutcome;
 use crate::preflight::simulation::walk::PlanWalk;
+use crate::surge_advice::objection_of_pod;
 
 /// Explains to the user why the bridge (our eviction webhook) does not help with a node autoscaler if a PDB allows no disruption.
 pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to drain a node while a PDB of its pods allows no disruption, so Drydock's eviction bridge cannot help there.";
@@ -80,22 +81,51 @@ impl<'a> FindingOutcome<'a> {
     }
 }
 
+/// The other drains of an upgrade.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OtherDrains<'a> {
+    /// How many nodes a rollout drains at a time, if it is more than one.
+    pub(crate) nodes_at_once: Option<usize>,
+    pub(crate) topology_key: &'a str,
+}
+
+impl OtherDrains<'_> {
+    /// Whether a rollout may evict all `ready` replicas together.
+    ///
+    /// With a topology key, a rollout drains one zone at a time. That helps only if the replicas are in different zones, which is
+    /// assumed only if they have anti-affinity on that key.
+    fn may_evict_all_at_once(self, step: &SimulatedEviction<'_>, ready: usize) -> bool {
+        let has_own_zone = || {
+            let mut zone = Node::default();
+            zone.metadata.labels = Some([(self.topology_key.to_owned(), String::new())].into());
+            let taken = AntiAffinity::of(step.pod).taken_domains([(&step.pod.metadata, &zone)], |_| None);
+            taken.contains(&zone)
+        };
+        self.nodes_at_once.is_some_and(|nodes| ready <= nodes)
+            && step.group_limit().is_none_or(|(limit, _)| ready <= limit)
+            && !has_own_zone()
+    }
+}
+
 pub(crate) struct OutcomePredictor<'a> {
     cluster: &'a IndexedCluster<'a>,
-    /// How many nodes a rollout drains at a time, if it is more than one.
-    nodes_at_once: Option<usize>,
-    topology_key: &'a str,
+    /// `None` if there is only one drain.
+    others: Option<OtherDrains<'a>>,
     /// The workloads, by namespace and name, that are expected to keep a replica. Either a ready replica is on a node that the
     /// upgrade leaves alone, or an operator's PDB protects one, such as a database's leader.
     with_stable_replica: BTreeSet<(&'a str, String)>,
 }
 
 impl<'a> OutcomePredictor<'a> {
-    pub(crate) fn new(
-        cluster: &'a IndexedCluster<'a>,
-        nodes_at_once: Option<usize>,
-        topology_key: &'a str,
-    ) -> Self {
+    pub(crate) fn new(cluster: &'a IndexedCluster<'a>, others: Option<OtherDrains<'a>>) -> Self {
+        Self {
+            cluster,
+            others,
+            with_stable_replica: others.map_or_default(|_| Self::with_stable_replica(cluster)),
+        }
+    }
+
+    fn with_stable_replica(cluster: &'a IndexedCluster<'a>) -> BTreeSet<(&'a str, String)> {
         let drained: BTreeSet<&str> = cluster.facts.nodes.iter().map(String::as_str).collect();
         let others = cluster
             .facts
@@ -109,12 +139,7 @@ impl<'a> OutcomePredictor<'a> {
             _ => false,
         };
         let leaders = cluster.facts.pods.iter().filter(is_kept).map(|pod| &pod.summary);
-        Self {
-            cluster,
-            nodes_at_once,
-            topology_key,
-            with_stable_replica: others.chain(leaders).filter_map(served_by).collect(),
-        }
+        others.chain(leaders).filter_map(served_by).collect()
     }
 
     pub(crate) fn outcomes<'w>(&self, walk: &PlanWalk<'w>, is_plain: bool) -> Vec<FindingOutcome<'w>> {
@@ -144,12 +169,16 @@ impl<'a> OutcomePredictor<'a> {
             }
             let mut outcome = self.outcome(pod, &finding, step);
             if finding.check == Check::FewerReplicas
+                && let Some(others) = self.others
                 && let Some(risk) =
-                    step.and_then(|step| self.risk_in_later_drain(step, pending.contains(&id(pod))))
+                    step.and_then(|step| self.risk_in_later_drain(others, step, pending.contains(&id(pod))))
             {
                 (finding, outcome) = (risk, UpgradeOutcome::MayGoDown);
             }
-            let probe = (finding.check == Check::Surged)
+            if finding.check == Check::Surged {
+                finding = finding.with_objection(objection_of_pod(pod).map(str::to_owned));
+            }
+            let probe = (finding.check == Check::Surged && self.others.is_some())
                 .then(|| self.missing_probe(pod))
                 .flatten();
             all.extend(probe.map(|probe| FindingOutcome::new(pod, probe, UpgradeOutcome::Unharmed)));
@@ -292,13 +321,18 @@ impl<'a> OutcomePredictor<'a> {
     /// The finding for a workload that survives this drain, but can go down in a later or a concurrent one because nothing limits
     /// its evictions. `is_pending` says that the evicted pod's replacement cannot start, or starts without the data of its
     /// volume.
-    fn risk_in_later_drain(&self, step: &SimulatedEviction<'_>, is_pending: bool) -> Option<Finding> {
+    fn risk_in_later_drain(
+        &self,
+        others: OtherDrains<'_>,
+        step: &SimulatedEviction<'_>,
+        is_pending: bool,
+    ) -> Option<Finding> {
         let key = serving_workload(step.pod)?;
         let goes_at_once = self
             .cluster
             .ready
             .get(&key)
-            .is_some_and(|ready| self.may_evict_all_at_once(step, *ready));
+            .is_some_and(|ready| others.may_evict_all_at_once(step, *ready));
         let workload = self.cluster.facts.workloads.of(step.pod);
         let is_limited = (step.has_group && !goes_at_once) || step.surge_outcome.awaits_replacement(workload);
         if is_limited || self.with_stable_replica.contains(&key) {
@@ -319,22 +353,6 @@ impl<'a> OutcomePredictor<'a> {
         );
         let finding = Warns.finding(Check::Unprotected, message);
         Some(finding.because(format!("no PDB keeps a replica running, and {why}")))
-    }
-
-    /// Whether a rollout may evict all `ready` replicas together.
-    ///
-    /// With a topology key, a rollout drains one zone at a time. That helps only if the replicas are in different zones, which is
-    /// assumed only if they have anti-affinity on that key.
-    fn may_evict_all_at_once(&self, step: &SimulatedEviction<'_>, ready: usize) -> bool {
-        let has_own_zone = || {
-            let mut zone = Node::default();
-            zone.metadata.labels = Some([(self.topology_key.to_owned(), String::new())].into());
-            let taken = AntiAffinity::of(step.pod).taken_domains([(&step.pod.metadata, &zone)], |_| None);
-            taken.contains(&zone)
-        };
-        self.nodes_at_once.is_some_and(|nodes| ready <= nodes)
-            && step.group_limit().is_none_or(|(limit, _)| ready <= limit)
-            && !has_own_zone()
     }
 
     /// Whether two pods like this one cannot share a node.

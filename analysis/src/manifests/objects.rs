@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::text::names::truncated;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::connection::api::ApiKind;
-use crate::files::dump::unapplied::{Unapplied, WORKLOADS, without_nulls};
-
+/// The kinds of which `check` makes pods.
+pub const WORKLOADS: [&str; 3] = ["Deployment", "StatefulSet", "Rollout"];
 /// The kinds that are judged with the [`WORKLOADS`].
 const NAMESPACED: [&str; 5] = [
     "EvictionHook",
@@ -32,6 +32,23 @@ const UNRELATED: [&str; 11] = [
     "ServiceAccount",
 ];
 
+/// An object as its author has written it.
+#[derive(Debug)]
+pub struct Manifest {
+    pub kind: &'static str,
+    /// Empty if the manifest has none.
+    pub namespace: String,
+    pub name: String,
+    /// The whole object, without nulls.
+    pub value: Value,
+    pub file: String,
+}
+
+/// Why manifests cannot be judged. The text names the file and the object, where there is one.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidManifests(pub(super) String);
+
 /// The kind, the namespace and the name.
 pub(super) type Key = (&'static str, String, String);
 
@@ -46,17 +63,17 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    pub(super) fn new(unapplied: Unapplied, default_namespace: &str) -> Result<Self, String> {
-        if let Some(fault) = unapplied.fault {
-            return Err(fault);
-        }
+    pub(super) fn new(
+        manifests: impl Iterator<Item = Manifest>,
+        left_out: BTreeSet<String>,
+        default_namespace: &str,
+    ) -> Result<Self, InvalidManifests> {
         let mut objects = Self {
             by_key: BTreeMap::new(),
-            left_out: unapplied.other_kinds,
+            left_out,
         };
-        for manifest in unapplied.manifests {
-            let (kind, file) = (manifest.kind, manifest.file);
-            let mut value = without_nulls(&manifest.json.text());
+        for manifest in manifests {
+            let (kind, file, mut value) = (manifest.kind, manifest.file, manifest.value);
             let is_namespaced = WORKLOADS.contains(&kind) || NAMESPACED.contains(&kind);
             if is_passing_hook(&value) {
                 objects.leave_out("Helm's hooks and tests".to_owned());
@@ -67,7 +84,7 @@ impl Objects {
                 continue;
             }
             if manifest.name.is_empty() {
-                return Err(format!("{file}: the {kind} has no name"));
+                return Err(InvalidManifests(format!("{file}: the {kind} has no name")));
             }
             let namespace = match manifest.namespace.as_str() {
                 _ if !is_namespaced => "",
@@ -96,20 +113,18 @@ impl Objects {
     }
 
     /// The objects of a kind.
-    pub(super) fn all<K: ApiKind>(&self) -> Result<Vec<K>, String> {
-        let kind = K::kind(&());
+    pub(super) fn all<K: DeserializeOwned>(&self, kind: &str) -> Result<Vec<K>, InvalidManifests> {
         let own = self.by_key.iter().filter(|(key, _)| key.0 == kind);
         own.map(|(key, object)| {
-            serde_json::from_str(&object.value.to_string())
-                .map_err(|error| self.fault(key, &format!("is not valid: {error}")))
+            K::deserialize(&object.value).map_err(|error| self.fault(key, &format!("is not valid: {error}")))
         })
         .collect()
     }
 
     /// An error that names the object and its file. `predicate` completes the sentence.
-    pub(super) fn fault(&self, key: &Key, predicate: &str) -> String {
+    pub(super) fn fault(&self, key: &Key, predicate: &str) -> InvalidManifests {
         let file = self.by_key.get(key).map_or("", |object| &object.file);
-        format!("{file}: the {} {predicate}", describe(key))
+        InvalidManifests(format!("{file}: the {} {predicate}", describe(key)))
     }
 
     pub(super) fn leave_out(&mut self, what: String) {
