@@ -4,8 +4,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_connect::objects::Api;
+use drydock_drain::text::hints::{CONTROLLER_DOWN, DOCTOR};
 use drydock_drain::text::times::timestamp;
 use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
@@ -27,8 +29,6 @@ use crate::wait::Poller;
 use crate::wait::frame::Frame;
 use crate::wait::interrupt::within;
 use crate::wait::poll_pause::PollPause;
-use drydock_analysis::installation::liveness::ControllerLiveness;
-use drydock_drain::text::hints::{CONTROLLER_DOWN, DOCTOR};
 
 /// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -120,7 +120,18 @@ pub(crate) async fn follow(
         has_warned: Cell::new(false),
     };
     if let Some(result) = within(timeout, Box::pin(follower.run())).await {
-        return result;
+        // After the timeout has ended, so that a slow history cannot fail a drain that has succeeded.
+        if let Some(drained) = result?.filter(|_| goal == DrainGoal::Drained && !follower.is_quiet) {
+            let created = timestamp(drained.metadata.creation_timestamp.as_ref());
+            epilogue(
+                session,
+                ReportSubject::Maintenance(name.to_owned()),
+                created,
+                clock,
+            )
+            .await;
+        }
+        return Ok(());
     }
     let next = if follower.is_controller_down.get() {
         format!(
@@ -178,7 +189,8 @@ impl DrainFollower<'_> {
         Ok(Some((observed.maintenance, observed.snapshot)))
     }
 
-    async fn run(&self) -> Result<(), Error> {
+    /// Returns the maintenance once the goal is reached, if it still exists.
+    async fn run(&self) -> Result<Option<NodeMaintenance>, Error> {
         let mut history = ProgressHistory::default();
         let mut frame = Frame::default();
         let mut before: Option<DrainSnapshot> = None;
@@ -195,7 +207,7 @@ impl DrainFollower<'_> {
                 Some((maintenance, snapshot)) => (maintenance, snapshot.without_ended_drain()),
                 // The maintenance no longer exists. That also counts as `Completed`, since a completed maintenance is deleted
                 // when its TTL expires.
-                None if self.goal != DrainGoal::Drained => return Ok(()),
+                None if self.goal != DrainGoal::Drained => return Ok(None),
                 None if before.is_some() => {
                     return Err(Error::Ended(format!("{} was deleted", self.name)));
                 }
@@ -234,12 +246,7 @@ impl DrainFollower<'_> {
                 }
             }
             if self.goal.is_reached(&maintenance, &snapshot)? {
-                if self.goal == DrainGoal::Drained && !self.is_quiet {
-                    let subject = ReportSubject::Maintenance(self.name.to_owned());
-                    let created = timestamp(maintenance.metadata.creation_timestamp.as_ref());
-                    epilogue(self.session, subject, created, self.clock).await;
-                }
-                return Ok(());
+                return Ok(Some(maintenance));
             }
             let is_large = snapshot.selected_nodes > FEW_NODES;
             before = Some(snapshot);

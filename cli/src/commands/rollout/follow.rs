@@ -58,7 +58,11 @@ pub(super) async fn follow(
         before: None,
     };
     match within(timeout, Box::pin(follower.run(runner))).await {
-        Some(result) => result,
+        Some(result) => {
+            // After the timeout has ended, so that these reads cannot fail a rollout that has succeeded.
+            Box::pin(follower.conclude(&result)).await;
+            result
+        }
         None => Err(Error::TimedOut(format!(
             "{name} {} after {} s; it continues. {}",
             if goal == RolloutGoal::Gone {
@@ -135,14 +139,7 @@ impl RolloutFollower<'_> {
         let (rollout, mut progress) = match observe(self.session, self.name, self.clock).await {
             Ok(found) if known.is_none_or(|uid| *uid == found.0.metadata.uid) => found,
             Err(error) if !error.is_not_found() => return Err(error),
-            _ if self.goal == RolloutGoal::Gone => {
-                if let Some((last, _)) = &self.before
-                    && let Some(cordoned) = record(self.session, last).await.describe_cordoned()
-                {
-                    note(&cordoned);
-                }
-                return Ok(true);
-            }
+            _ if self.goal == RolloutGoal::Gone => return Ok(true),
             Err(error) if known.is_none() => return Err(error),
             _ => return Err(Error::Ended(format!("{} was deleted", self.name))),
         };
@@ -158,17 +155,6 @@ impl RolloutFollower<'_> {
         };
         if let Some(runner) = runner {
             runner.step(rollout).await?;
-        }
-        let has_ended = matches!(progress.state, RolloutState::Complete | RolloutState::Stopped);
-        if (has_ended || progress.state == RolloutState::Canceling) && self.goal == RolloutGoal::Complete {
-            for line in record(self.session, rollout).await.loose_ends() {
-                note(&line);
-            }
-        }
-        if has_ended && self.goal == RolloutGoal::Complete && !matches!(self.view, ProgressDisplay::Quiet) {
-            let subject = ReportSubject::Rollout(self.name.to_owned());
-            let created = timestamp(rollout.metadata.creation_timestamp.as_ref());
-            epilogue(self.session, subject, created, self.clock).await;
         }
         match (self.goal, progress.state) {
             (RolloutGoal::Complete, RolloutState::Complete) => Ok(true),
@@ -191,18 +177,39 @@ impl RolloutFollower<'_> {
         }
     }
 
+    /// Prints what a rollout that has ended leaves behind.
+    async fn conclude(&self, result: &Result<(), Error>) {
+        let Some((rollout, progress)) = &self.before else {
+            return;
+        };
+        if self.goal == RolloutGoal::Gone {
+            if result.is_ok()
+                && let Some(cordoned) = record(self.session, rollout).await.describe_cordoned()
+            {
+                note(&cordoned);
+            }
+            return;
+        }
+        let has_ended = matches!(progress.state, RolloutState::Complete | RolloutState::Stopped);
+        if has_ended || progress.state == RolloutState::Canceling {
+            for line in record(self.session, rollout).await.loose_ends() {
+                note(&line);
+            }
+        }
+        if has_ended && !matches!(self.view, ProgressDisplay::Quiet) {
+            let subject = ReportSubject::Rollout(self.name.to_owned());
+            let created = timestamp(rollout.metadata.creation_timestamp.as_ref());
+            epilogue(self.session, subject, created, self.clock).await;
+        }
+    }
+
     fn show(&mut self, progress: &RolloutProgress) -> Result<(), Error> {
         let now = self.clock.now();
         match &mut self.view {
             ProgressDisplay::Screen(frame) => {
                 let (columns, rows) = Terminal::size();
-                let size = (columns, rows.saturating_sub(1).max(3));
-                frame.draw(&text::screen(
-                    progress,
-                    now,
-                    (size.0, Some(size.1)),
-                    Terminal::detect().colour,
-                ))
+                let size = (columns, Some(rows.saturating_sub(1).max(3)));
+                frame.draw(&text::screen(progress, now, size, Terminal::detect().colour))
             }
             ProgressDisplay::Lines => {
                 let before = self.before.as_ref().map(|(_, before)| before);

@@ -1,3 +1,4 @@
+use drydock_analysis::installation::liveness::ControllerLiveness;
 use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{BlockedReason, NodeRollout, TRIGGER_GUARD};
@@ -7,8 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::preview::Preview;
-use crate::args::ParsedArgs;
-use crate::args::{selectors, short_triggers};
+use crate::args::{ParsedArgs, selectors, short_triggers};
 use crate::connection::api::{merged, typed};
 use crate::terminal::Colour;
 use crate::terminal::same_cluster::SameCluster;
@@ -16,7 +16,6 @@ use crate::testing::golden;
 use crate::views::rollout::advice::{RolloutExplanation, SkippableNodes, advise};
 use crate::views::rollout::progress::{RolloutProgress, RolloutState};
 use crate::views::rollout::text;
-use drydock_analysis::installation::liveness::ControllerLiveness;
 
 const EARLIER: &str = "2026-01-02T11:50:00Z";
 
@@ -680,7 +679,9 @@ async fn the_wait_says_once_what_a_draining_node_waits_for() {
             let pod = json!({"metadata": {"namespace": "shop", "name": "web", "uid": "u"}, "spec": {"nodeName": "a"}});
             let report = json!({"name": name, "message": "Waiting for the replacement."});
             let found = match path.rsplit('/').next().unwrap() {
-                "kernel-a" => json!({"spec": {"stage": "Drain"}, "status": {"nodeStatuses": [node]}}),
+                "kernel-a" => {
+                    json!({"spec": {"stage": "Drain", "nodeSelector": selectors::nodes_by_name(vec!["a"])}, "status": {"nodeStatuses": [node]}})
+                }
                 "pods" => json!({"items": [pod]}),
                 _ => json!({"status": {"activeInterceptors": [name], "interceptors": [report]}}),
             };
@@ -696,4 +697,52 @@ async fn the_wait_says_once_what_a_draining_node_waits_for() {
         );
         assert!(text::changes(Some(&after), &after, now()).is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_history_does_not_time_out_a_wait_that_has_succeeded() {
+    use std::time::Duration;
+
+    use drydock_machinery::clock::SystemClock;
+
+    use super::follow::{RolloutGoal, follow};
+    use crate::follow::DrainGoal;
+
+    let session = crate::testing::mock::session_of(|uri, _| {
+        let done = |name| json!({"type": name, "status": "True", "reason": name, "message": "", "lastTransitionTime": EARLIER});
+        let node = json!({"metadata": {"name": "a"}, "spec": {"unschedulable": true}});
+        let (code, object) = match uri.path().rsplit('/').next().unwrap() {
+            "m" => (
+                200,
+                json!({"spec": {"stage": "Drain", "nodeSelector": selectors::nodes_by_name(vec!["a"])}, "status": {"conditions": [done("Drained")]}}),
+            ),
+            "a" => (200, node),
+            "nodes" => (200, json!({"items": [node]})),
+            "r" => (
+                200,
+                json!({"spec": {}, "status": {"conditions": [done("Complete")]}}),
+            ),
+            name if uri.query().is_none() => (404, json!({"details": {"name": name}})),
+            _ => (200, json!({"items": []})),
+        };
+        let delay = Duration::from_mins(uri.path().contains("/configmaps/").into());
+        async move {
+            tokio::time::sleep(delay).await;
+            http::Response::builder().status(code).body(object).unwrap()
+        }
+    });
+    let (timeout, began) = (Duration::from_secs(1), tokio::time::Instant::now());
+    let drain = crate::follow::follow(&session, "m", DrainGoal::Drained, timeout, None, &SystemClock);
+    Box::pin(drain).await.unwrap();
+    let rollout = follow(
+        &session,
+        "r",
+        RolloutGoal::Complete,
+        timeout,
+        None,
+        None,
+        &SystemClock,
+    );
+    Box::pin(rollout).await.unwrap();
+    assert!(began.elapsed() > timeout * 3, "both have waited for the history");
 }
