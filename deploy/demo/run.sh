@@ -224,6 +224,8 @@ show_quietly scale deploy/database --replicas=2
 
 heading "6. The database moves, the drain finishes, and the node returns to service."
 eventually 30 "the database did not move" database_has_moved
+# The status lags behind the pods, and drain would print its stale blocker.
+kubectl wait nodemaintenance/drain-node-a --for=condition=Drained --timeout=30s >/dev/null || fail "the drain did not finish"
 show drydock drain node-a --timeout 30s
 show_quietly drydock complete drain-node-a --wait --timeout 30s
 ! is_cordoned || fail "node-a is still cordoned"
