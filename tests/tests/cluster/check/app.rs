@@ -1,6 +1,7 @@
 //! A generated workload, and its objects.
 
 use drydock_drain::pods::busy::SAFE_TO_EVICT;
+use drydock_drain::surge::MAX_SURGE_ANNOTATION;
 use serde_json::{Value, json};
 
 use crate::fixture::{
@@ -9,6 +10,7 @@ use crate::fixture::{
 use crate::surge::argo::HASH;
 
 pub(super) const NODES: usize = 3;
+pub(super) const ZONE: &str = "example.com/zone";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// What becomes of a drained node.
@@ -29,6 +31,12 @@ pub(super) enum Quirk {
     Pinned,
     OnePerNode,
     HardSpread,
+    /// A hard spread over two zones, of which the second has only the last node.
+    ZoneSpread,
+    /// Its annotation lets a drain replace all its pods at once.
+    AllAtOnce,
+    /// A Deployment that is paused after its pods have started.
+    Paused,
     LocalVolume,
     NetworkVolume,
     /// Each node has room for one of its pods.
@@ -117,6 +125,7 @@ impl Quirk {
                     | Self::Full
                     | Self::Competes
                     | Self::HardSpread
+                    | Self::ZoneSpread
                     | Self::OnlyNode
                     | Self::BesidePinned
                     | Self::Repelled
@@ -129,8 +138,10 @@ impl Quirk {
         let is_kept_apart = self.has_host_port()
             || matches!(self, Self::OnePerNode | Self::Tight | Self::Primary)
             || (self == Self::HardSpread && replicas == NODES);
-        if matches!(self, Self::Repelled | Self::SharedQuota) {
+        if matches!(self, Self::Repelled | Self::SharedQuota | Self::AllAtOnce) {
             0
+        } else if self == Self::ZoneSpread {
+            NODES - 1
         } else if is_kept_apart {
             first.max(replicas - 1)
         } else {
@@ -279,7 +290,7 @@ impl App {
     fn lacks_room(&self) -> bool {
         match self.quirk {
             Quirk::OnePerNode | Quirk::Tight | Quirk::HardSpread => self.replicas == NODES,
-            Quirk::Full | Quirk::Competes | Quirk::OnlyNode | Quirk::Repelled => true,
+            Quirk::Full | Quirk::Competes | Quirk::OnlyNode | Quirk::Repelled | Quirk::ZoneSpread => true,
             quirk => quirk.has_host_port() && self.replicas == NODES,
         }
     }
@@ -368,7 +379,8 @@ impl App {
         let needs = |resource: &str| json!({"containers": [{"name": "main", "image": "main", "resources": {"limits": {resource: "1"}}}]});
         let mut objects = Vec::new();
         let one = match self.quirk {
-            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment | Quirk::Repelled | Quirk::StuckUpdate => base,
+            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment | Quirk::Repelled | Quirk::StuckUpdate | Quirk::Paused => base,
+            Quirk::AllAtOnce => base.annotation(MAX_SURGE_ANNOTATION, "100%"),
             Quirk::Tolerant => base.pod_spec(json!({"tolerations": [{"operator": "Exists"}]})),
             Quirk::RaisedDefault | Quirk::SharedQuota => base.pod_spec(json!({"priorityClassName": self.priority_class()})),
             Quirk::Recreate => base.spec(json!({"strategy": {"type": "Recreate"}})),
@@ -383,8 +395,8 @@ impl App {
                 base.pod_spec(away_from(name))
             }
             Quirk::Insecure => base.pod_spec(json!({"hostPID": true})),
-            Quirk::HardSpread => base.pod_spec(json!({"topologySpreadConstraints": [
-                {"maxSkew": 1, "topologyKey": HOSTNAME, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own},
+            Quirk::HardSpread | Quirk::ZoneSpread => base.pod_spec(json!({"topologySpreadConstraints": [
+                {"maxSkew": 1, "topologyKey": if self.quirk == Quirk::ZoneSpread { ZONE } else { HOSTNAME }, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own},
             ]})),
             Quirk::Tight | Quirk::Full => base.pod_spec(needs(&format!("example.com/{name}"))),
             Quirk::Competes => base.pod_spec(needs("cpu")),

@@ -1,4 +1,5 @@
-//! What `check` predicts for generated clusters, before Drydock is installed, is what their upgrade then does.
+//! What `check` predicts for generated clusters, before Drydock is installed, is what their upgrade then does. That is
+//! never worse with Drydock than without.
 //!
 //! Each seed gives two pools with the same workloads. A loop of `kubectl drain` upgrades one, and Drydock the other, after the
 //! workloads that `check` proposes have opted in.
@@ -21,9 +22,9 @@ use drydock_tests::manual;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
-use self::app::{App, Nodes, Quirk};
+use self::app::{App, NODES, Nodes, Quirk};
 use self::scene::Scene;
-use self::upgrade::{Drainer, Harm, Harms};
+use self::upgrade::{Drainer, Harm, Harms, is_detached};
 use crate::fixture::{Api, BarePlane, Build as _, POOL, Shell, TIMEOUT, condition, object, path_of};
 use crate::plugin::{COMMAND_DEADLINE, Plugin};
 use crate::scenes::scene::parse_seeds;
@@ -251,6 +252,52 @@ async fn create_hooks(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
+/// Describes each workload that Drydock has harmed more than kubectl has harmed its twin.
+fn made_worse(apps: &[App], kubectl: &Harms, drydock: &Harms) -> Vec<String> {
+    let is_worse = |app: &&App| {
+        let (theirs, ours) = (kubectl.get(&app.name), drydock.get(&app.name));
+        // The scheduler's choice can save a twin that no PDB protects. A hook's group is meant to block.
+        let may_be_luck = (app.replicas > 1 && app.budget.is_none())
+            || matches!(app.quirk, Quirk::Competes | Quirk::SharedQuota);
+        ours > theirs && !(may_be_luck && ours == Some(&Harm::Down)) && !app.quirk.has_group()
+    };
+    let worse = apps.iter().filter(is_worse);
+    worse
+        .map(|app| {
+            format!(
+                "Drydock is worse than kubectl for {app:?}: {:?}",
+                drydock[&app.name]
+            )
+        })
+        .collect()
+}
+
+/// Describes each workload that the upgrade has left with a detached pod, or without the spread that it had.
+async fn leftovers(scene: &Scene) -> Result<Vec<String>> {
+    let (all, last) = (
+        scene.scope.pods().await?,
+        format!("{}-{}", scene.scope.name, NODES - 1),
+    );
+    let is_wrong = |app: &&App| {
+        let pods = app.pods(&all);
+        let nodes: BTreeSet<_> = pods
+            .iter()
+            .filter_map(|pod| pod["spec"]["nodeName"].as_str())
+            .collect();
+        let zones: BTreeSet<_> = nodes.iter().map(|node| node.starts_with(&last)).collect();
+        let has_lost_spread = match app.quirk {
+            Quirk::HardSpread => app.replicas == NODES && nodes.len() < NODES && scene.nodes == Nodes::Return,
+            Quirk::ZoneSpread => zones.len() < 2,
+            _ => false,
+        };
+        pods.into_iter().any(is_detached) || (has_lost_spread && !app.is_always)
+    };
+    let wrong = scene.apps.iter().filter(is_wrong);
+    Ok(wrong
+        .map(|app| format!("{app:?} has these pods: {}", json!(app.pods(&all))))
+        .collect())
+}
+
 async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
     let plane = BarePlane::take().await?;
     let (api, plugin) = (Api::new(&plane)?, Plugin::with(plane.admin()).await?);
@@ -317,7 +364,11 @@ async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
                 (vague, total) = (vague + unsure, total + scene.apps.len());
             }
         }
+        errors.extend(leftovers(scene).await?);
         seen.extend(scene.apps.iter().map(|app| (*drainer, harms.get(&app.name))));
+    }
+    for (scenes, harms) in scenes.chunks(2).zip(outcomes.chunks(2)) {
+        errors.extend(made_worse(&scenes[0].apps, &harms[0], &harms[1]));
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     ensure!(vague * 5 <= total, "{vague} of {total} workloads got a \"may\"");
@@ -326,6 +377,7 @@ async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn check_predicts_a_generated_upgrade() -> Result<()> {
     Box::pin(compare(&[0], Nodes::Return)).await
 }

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
-use super::app::{App, NODES, Nodes, Quirk, default_memory};
+use super::app::{App, NODES, Nodes, Quirk, ZONE, default_memory};
 use super::shapes;
 use crate::fixture::{Api, Build as _, Scope, TIMEOUT, condition, is_true, node, path_of};
 
@@ -71,6 +71,14 @@ impl Scene {
         }
         scene.break_pods().await?;
         scene.break_updates().await?;
+        for app in scene.apps.iter().filter(|app| app.quirk == Quirk::Paused) {
+            scope
+                .patch(
+                    &scope.path(app.kind, &app.name),
+                    json!({"spec": {"paused": true}}),
+                )
+                .await?;
+        }
         if scene.has(Quirk::RaisedDefault) {
             scope.apply(default_memory(NODES + 1)).await?;
         }
@@ -111,7 +119,10 @@ impl Scene {
         }
         let status = json!({"status": {"capacity": resources, "allocatable": resources}});
         let labels = self.apps.iter().filter_map(|app| app.node_label(index));
-        let labelled = labels.fold(node(name), |node, key| node.label(&key, "true"));
+        let labelled = labels.fold(
+            node(name).label(ZONE, if index == NODES - 1 { "b" } else { "a" }),
+            |node, key| node.label(&key, "true"),
+        );
         self.scope.add_node(labelled.with(status)).await.map(drop)
     }
 

@@ -8,7 +8,7 @@ pub(super) const PER_SCENE: usize = 8;
 /// The kind, the replicas, the quirk, whether the workload has `surge: always`, and its PDB.
 type Shape = (&'static str, usize, Quirk, bool, Option<Budget>);
 
-/// CI plays the first rows, so those wait for no timeout longer than a second.
+/// Seed 0 has the first rows, which wait for no timeout longer than a second.
 const SHAPES: &[Shape] = &[
     ("Pod", 1, Quirk::Busy, false, None),
     ("Pod", 1, Quirk::HookWithoutPort, false, None),
@@ -89,6 +89,19 @@ const SHAPES: &[Shape] = &[
         Some(Budget::MinAvailable(1)),
     ),
     ("Deployment", 1, Quirk::SharedQuota, true, None),
+    ("Deployment", 2, Quirk::ZoneSpread, false, None),
+    ("Deployment", 1, Quirk::HardSpread, true, None),
+    ("Deployment", NODES, Quirk::HardSpread, false, None),
+    (
+        "Deployment",
+        NODES,
+        Quirk::OnePerNode,
+        false,
+        Some(Budget::MinAvailable(NODES - 1)),
+    ),
+    ("Deployment", NODES, Quirk::HostPort, true, None),
+    ("Deployment", 4, Quirk::AllAtOnce, true, None),
+    ("Deployment", 1, Quirk::Paused, true, None),
 ];
 
 /// The shapes of this seed, with the workloads that they need.

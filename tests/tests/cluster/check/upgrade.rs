@@ -67,7 +67,7 @@ impl Drainer {
     }
 }
 
-fn is_detached(pod: &Value) -> bool {
+pub(super) fn is_detached(pod: &Value) -> bool {
     pod["metadata"]["annotations"][DETACHED_KEY].is_string()
 }
 

@@ -1,6 +1,7 @@
 //! The workload interceptors against the real controller manager, with the shipped roles.
 
 mod aborts;
+mod apps;
 pub(crate) mod argo;
 mod argo_controller;
 mod controller;
@@ -8,7 +9,6 @@ mod crashes;
 mod deadlines;
 mod deployments;
 mod descheduler;
-mod differential;
 mod marks;
 mod odd_objects;
 mod others;

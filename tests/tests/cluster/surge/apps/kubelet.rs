@@ -9,7 +9,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::scene::App;
+use super::App;
 use crate::fixture::{Api, Build as _, Scope, is_terminating, is_true, name, object, path, path_of, text};
 
 const POLL: Duration = Duration::from_millis(300);
@@ -114,7 +114,7 @@ impl State {
         Ok(())
     }
 
-    /// The first holder is on the first node, which is drained, and has led since its start. Later ones are far from it.
+    /// The first holder, whose node is drained, has led since its start. Later ones are far from it.
     async fn elect(&mut self, running: &[Value]) -> Result<()> {
         if running
             .iter()
@@ -125,9 +125,8 @@ impl State {
         let is_first = self.holder.is_none();
         let mut candidates = running.to_vec();
         candidates.sort_by_key(|pod| pod["spec"]["nodeName"].to_string());
-        let first_node = format!("{}-0", self.namespace);
         let (pod, acquired) = match (candidates.first(), candidates.last()) {
-            (Some(pod), _) if is_first && pod["spec"]["nodeName"] == first_node => (pod, start_time(pod)?),
+            (Some(pod), _) if is_first => (pod, start_time(pod)?),
             (_, Some(pod)) if !is_first => (pod, SystemClock.now()),
             _ => return Ok(()),
         };
