@@ -3,7 +3,7 @@
 
     cargo build --tests --message-format=json-render-diagnostics | tests/run.py [--tier=quick|rest] [ARGUMENT...]
 
-The tier `quick` has the tests in quick.txt. `rest` has all others, and the whole cluster suite, which depends on the Kubernetes release.
+The tier `quick` has the tests in quick.txt. `rest` has all others.
 
 The arguments go to every executable, and a filter that matches no test is an error. Suites run one after another: on few cores
 they gain nothing by overlapping, and starve each other's etcd.
@@ -32,7 +32,7 @@ CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
 # Two groups run one test at a time. A busy machine misses their time limits, such as the 2 s that kube-apiserver gives a preemption's
 # review. Or each runs many drains at once: together they load two cores so much that the aggregator's probe of the server times out.
 GROUPS: tuple[tuple[str | None, tuple[str, ...]], ...] = (
-    ("1", ("hand_over::", "scheduling::preemption::", "surge::differential::")),
+    ("1", ("hand_over::", "scheduling::preemption::")),
     (
         "1",
         (
@@ -130,9 +130,7 @@ def selected(suites: list[Suite], tier: str | None, arguments: list[str]) -> dic
     quick = quick_tests(suites) if tier else set()
 
     def is_in_tier(suite: Suite, name: str) -> bool:
-        if tier == "quick":
-            return (suite, name) in quick
-        return (suite, name) not in quick or suite.name == "tests/cluster"
+        return ((suite, name) in quick) == (tier == "quick")
 
     return {suite: [name for name in listed(suite, arguments) if is_in_tier(suite, name)] for suite in suites}
 

@@ -11,12 +11,12 @@ jobs:
       fail-fast: false
       matrix:
         include:
-        - {job: suites, phases: test test-ci test-benchmarks drains oracle refusals}
+        - {job: suites, phases: test test-ci test-newest test-benchmarks stress-drains stress-oracle stress-refusals}
         - {job: integrations, phases: test-integrations}
         - {job: nodes, phases: test-nodes}
         - {job: versions, phases: test-oldest test-next}
         - {job: crates, phases: test-packages fuzz}
-        - {job: optimized, phases: crash histories moving faults simulate soak abuse}
+        - {job: optimized, phases: crash stress-histories stress-moving stress-faults simulate soak abuse}
     uses: ./.github/workflows/test.yml
     with:
       job: ${{ matrix.job }}

@@ -282,6 +282,7 @@ async fn the_on_call_commands_stop_drydock_repair_its_store_and_restore_its_etcd
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_rollout_reboots_every_node_and_no_request_fails() -> Result<()> {
     scenario("rollout-reboot", 3, &[]).await
 }

@@ -114,6 +114,7 @@ async fn check_all(prefix: &str, seeds: &[u64]) -> Result<BTreeSet<Rule>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn a_few_scenes_keep_the_rules() -> Result<()> {
     if !Namespaces::are_possible() {
         return drydock_tests::skip(NEEDS_ROOT);

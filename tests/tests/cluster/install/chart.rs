@@ -623,6 +623,7 @@ async fn nothing_is_left_of_rendered_manifests_whose_namespace_was_deleted() -> 
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
     let (_cluster, shell) = own_cluster("ReadWriteOncePod").await?;
     // No server runs, so the APIServices are left out.
@@ -650,6 +651,7 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_kustomization_is_removed_and_its_data_only_on_request() -> Result<()> {
     let (plane, shell) = own_cluster("ReadWriteOnce").await?;
     let overlay = manual::block("docs/install/gitops.md", "overlay")?;

@@ -317,6 +317,7 @@ impl Installation<'_> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Result<()> {
     with_cluster(async |cluster| {
         let uid = cluster.get(CURRENT).await?["metadata"]["uid"].clone();
@@ -502,6 +503,7 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn uninstall_waits_until_a_pod_that_was_handed_over_is_told_of_the_cancellation() -> Result<()> {
     if !Namespaces::are_possible() {
         return drydock_tests::skip("network namespaces need root and iproute2");
@@ -568,6 +570,7 @@ async fn force_with_one_list_of_pods(cluster: &Installation<'_>, detached: &str)
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
     with_cluster(async |cluster| {
         let request = cluster.start_drain().await?;

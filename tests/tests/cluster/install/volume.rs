@@ -60,6 +60,7 @@ async fn an_upgrade_that_contradicts_a_claim_template_changes_nothing() -> Resul
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_reinstall_keeps_the_existing_claims_and_warns() -> Result<()> {
     let plane = bare_cluster("ReadWriteOnce").await?;
     let shell = shell(&plane).await?;

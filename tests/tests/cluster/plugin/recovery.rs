@@ -101,6 +101,7 @@ async fn doctor_finds_a_policy_that_denies_the_cordon_of_a_maintenance() -> Resu
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_fixes_of_doctor_work_as_printed() -> Result<()> {
     let plane = BarePlane::take().await?;
     plane.add_node("a", &[]).await?;

@@ -31,6 +31,7 @@ struct Steps<'a> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_local_command_runs_once_an_attempt_and_only_its_success_returns_a_node() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let plugin = Plugin::new(&cluster).await?;

@@ -1,6 +1,6 @@
 //! Behind kube-apiserver all users share a connection: what one of them does must not reach the others.
 //!
-//! `DRYDOCK_REFUSALS` sets how many requests are refused beside a watch; `make refusals` sends 100,000.
+//! `DRYDOCK_REFUSALS` sets how many requests are refused beside a watch; `make stress T=refusals` sends 100,000.
 
 mod full_store;
 mod strangers;

@@ -22,7 +22,7 @@ use crate::fixture::{Cluster, ROOT, TIMEOUT, eviction_request, requests_of, uid}
 
 /// The prefix of the UIDs of this file.
 const UIDS: u16 = 0xab07;
-/// Concurrent POSTs: more than may wait for a review. `make refusals` uses hundreds, with which kube-apiserver on a small
+/// Concurrent POSTs: more than may wait for a review. `make stress T=refusals` uses hundreds, with which kube-apiserver on a small
 /// machine can miss the 5 s timeout of its own availability check.
 const CLIENTS: usize = 40;
 /// POSTs of strangers, and how often.

@@ -144,6 +144,7 @@ fn seen(output: &str) -> Option<&str> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_plugin_connects_as_kubectl_does() -> Result<()> {
     let kubectl = Binaries::build(DEFAULT_KUBERNETES_VERSION)
         .await?
