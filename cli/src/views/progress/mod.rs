@@ -4,7 +4,7 @@
 //! objects ──▶ DrainSnapshot ──▶ ProgressHistory (peaks, rate) ──▶ screen (a terminal) or lines (everything else)
 //! ```
 //!
-//! Everything here is pure; `commands::follow` reads the objects and the clock.
+//! Everything here is pure; `follow` reads the objects and the clock.
 //!
 //! A maintenance is a NodeMaintenance. An interceptor is a step that runs before a pod's eviction, such as a hook (an
 //! EvictionHook). Drydock's "own pods" are those that Drydock needs in order to run. A drain may leave them on the node.
