@@ -71,7 +71,7 @@ struct Run {
     ended_at: Option<String>,
     has_restarted: bool,
     created: Instant,
-    /// The `attention` at which the kubelet first reported it as working.
+    /// The `attention` since which the kubelet reports it as working.
     seen_working: Option<Duration>,
     /// How its script exits on SIGTERM; `None` if it goes on.
     on_sigterm: Option<i32>,
@@ -364,6 +364,9 @@ impl World<'_> {
             run.reported = Some(next);
             if next.is_working() {
                 run.seen_working.get_or_insert(self.judge.attention);
+            } else {
+                // The controller knows as little of a restart after a back-off as of the first start.
+                run.seen_working = None;
             }
             let status = run.status();
             self.set_status(pod, status).await?;
