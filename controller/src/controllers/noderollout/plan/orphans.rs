@@ -70,7 +70,9 @@ fn must_withdraw(pass: &PlannerPass<'_>, job: &Job) -> Result<bool, NeedsRead> {
     let (node, child) = (node?, child?);
     let may_start = match node.filter(|_| is_drained(node, child)) {
         None => false,
-        Some(_) if run.has_started(Some(job)) => !run.is_interrupted(job),
+        // No record says whether a pod that is gone had started, so assume that it had.
+        Some(_) if run.is_interrupted(job) => false,
+        Some(_) if run.has_started(Some(job)) => true,
         Some(node) => {
             let (pool, activity) = (None, &pass.index.activity);
             match (QuorumChecks { pass, pool, activity }).check(node) {

@@ -454,3 +454,22 @@ fn a_job_whose_pod_is_evicted_after_the_timeout_or_a_restore_starts_no_other() {
         assert!(world.pass(1).jobs.is_empty(), "{expected}");
     }
 }
+
+#[test]
+fn after_a_restore_a_job_whose_deleted_pod_is_gone_starts_no_other() {
+    for (is_deleted, jobs) in [(true, 0), (false, 1)] {
+        let mut world = with_job("running", false);
+        world.patch_rollout(
+            "r",
+            &json!({"metadata": {"annotations": {RESTORED_ANNOTATION: ""}}}),
+        );
+        let job = Arc::clone(world.pass(1).jobs.values().next().unwrap());
+        world.put_job_pod("job", &job, &job_pod_status("failed"));
+        if is_deleted {
+            world.delete_pod("job");
+        }
+        world.put_job_pod("retry", &job, &job_pod_status("pulling"));
+        world.set_job_status(&job.name_any(), &json!({"failed": 1}));
+        assert_eq!(world.pass(1).jobs.len(), jobs, "deleted: {is_deleted}");
+    }
+}
