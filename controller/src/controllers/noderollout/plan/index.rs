@@ -1,7 +1,7 @@
 //! Indexes the caches for the rollout planner. The index is built once per *round* (one reconcile of all rollouts), and serves
 //! all runs of the planner in that round.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
@@ -80,7 +80,7 @@ pub(super) struct Index<'a> {
     exact_own: OnceLock<OwnNodes>,
     budgets: OnceLock<Budgets>,
     protected: HashMap<RolloutUid<'a>, OnceLock<Vec<ProtectedPod>>>,
-    /// Drydock's own StatefulSets that have several pods: its etcd.
+    /// Drydock's own StatefulSets. Even one with a single pod may be an etcd whose other members have lost their pods.
     pub(super) own_stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
     children: HashMap<RolloutUid<'a>, Children<'a>>,
@@ -118,7 +118,7 @@ impl<'a> Index<'a> {
                 .iter()
                 .map(|one| (RolloutUid(uid_of(*one)), OnceLock::new()))
                 .collect(),
-            own_stores: replicated_stores(cluster.own),
+            own_stores: own_stores(cluster.own),
             nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
             children,
         }
@@ -257,18 +257,15 @@ pub(super) fn protection(rules: &DrainRules, pod: &Pod) -> Option<Protection> {
     }
 }
 
-fn replicated_stores(inventory: &OwnPodInventory) -> Vec<WorkloadKey> {
-    let mut sizes: BTreeMap<WorkloadKey, usize> = BTreeMap::new();
+fn own_stores(inventory: &OwnPodInventory) -> Vec<WorkloadKey> {
+    let mut stores = BTreeSet::new();
     for pod in &inventory.pods {
         if let Some((kind @ "StatefulSet", name)) = pods::workload(&pod.metadata) {
             let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-            *sizes
-                .entry((namespace, kind.to_owned(), name.to_owned()))
-                .or_default() += 1;
+            stores.insert((namespace, kind.to_owned(), name.to_owned()));
         }
     }
-    sizes.retain(|_, size| *size > 1);
-    sizes.into_keys().collect()
+    stores.into_iter().collect()
 }
 
 fn own_nodes(inventory: &OwnPodInventory, nodes: &[&Node]) -> OwnNodes {

@@ -130,6 +130,20 @@ fn a_single_control_plane_node_and_a_small_store_are_not_held_back() {
 }
 
 #[test]
+fn the_only_member_of_the_store_that_has_a_pod_holds_back_its_node() {
+    let mut world = store(1, &json!({}));
+    world.replicas = Some(3);
+    assert!(
+        world
+            .settle()
+            .blocked()
+            .ends_with("Unavailable: 2 without a pod.")
+    );
+    world.replicas = Some(1);
+    assert_eq!(world.settle().state(), "n1=Acting");
+}
+
+#[test]
 fn no_node_starts_while_the_store_needs_its_member_even_if_the_node_that_is_down_is_skipped() {
     let mut world = store(3, &json!({"skippedNodes": ["n3"]}));
     world.set_ready("n3", false);
