@@ -122,7 +122,7 @@ async fn a_story_repeats_byte_for_byte() -> Result<()> {
 #[tokio::test]
 async fn rollouts_keep_their_rules_whatever_the_operator_does() -> Result<()> {
     let seeds = std::env::var(ROLLOUT_SEEDS).ok().filter(|text| !text.is_empty());
-    let seeds = parse_seeds(seeds.as_deref().unwrap_or("0..16")).context(ROLLOUT_SEEDS)?;
+    let seeds = parse_seeds(seeds.as_deref().unwrap_or("0..40")).context(ROLLOUT_SEEDS)?;
     let cases: Vec<_> = seeds.into_iter().map(Case::Rollouts).collect();
     search::search(&Launcher::new().await?, &cases, None).await
 }
